@@ -3,9 +3,11 @@
 //! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
 //! its team may have moved here, and be cleaning up at the source.
 
+use super::error::Result;
 use super::items::{Item, ItemState};
+use super::node::Task;
 use super::source::{Source, Topics, is_denied};
-use super::{Result, Task, memberships, readiness, visibility};
+use super::{memberships, readiness, visibility};
 use crate::limits::ROWS_MAX;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::text::shell_word;

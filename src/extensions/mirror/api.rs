@@ -5,19 +5,15 @@ pub use super::items::{
 };
 pub use purlin_metadata::state::mirror::{Login, Settings};
 
-use super::batches;
-use super::source::Source;
 use crate::limits::COMMAND_TIMEOUT;
 use bytes::Bytes;
 use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::{Cluster, Error, requests};
-use purlin_replication::partition::Isolation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The item that stands for all others while the source is not being read.
@@ -276,38 +272,4 @@ async fn exchange(cluster: &Cluster, requested: Request) -> Result<Bytes, Error>
         )
         .await?;
     Ok(response.unknown_tagged_fields.get(MIRROR_TAG).cloned().unwrap_or_default())
-}
-
-/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far as
-/// they still have them.
-pub async fn share_history(
-    clusters: [&Arc<Cluster>; 2],
-    topic: &str,
-    index: i32,
-    end: Offset,
-) -> Result<bool, String> {
-    let read = async |cluster: &Arc<Cluster>| -> super::Result<_> {
-        let source = Source::over(Arc::clone(cluster), &Settings::default())?;
-        let row = source
-            .read(
-                &*cluster.require_topic(topic).await?,
-                index,
-                end.plus(-1),
-                2,
-                Isolation::ReadUncommitted,
-            )
-            .await?;
-        Ok(batches::first(&row.records.unwrap_or_default())?
-            .map(|batch| batches::digests(&batch.1))
-            .transpose()?
-            .unwrap_or_default())
-    };
-    let (one, other) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
-        .await
-        .map_err(|error| error.0)?;
-    Ok(one.iter().filter(|record| record.offset < end).all(|record| {
-        other
-            .binary_search_by_key(&record.offset, |candidate| candidate.offset)
-            .map_or(true, |at| other[at] == *record)
-    }))
 }

@@ -1,9 +1,11 @@
 //! Compares the broker settings that applications depend on. They apply to a whole cluster, so a mirror
 //! names them and copies none.
 
+use super::access;
+use super::error::Result;
 use super::items::{AUTHORIZER_ITEM, Item, ItemState};
+use super::node::Task;
 use super::source::{Source, is_denied};
-use super::{Result, Task, access};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;

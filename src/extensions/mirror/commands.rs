@@ -1,13 +1,12 @@
 //! Authorises and serves the requests of `purlin mirror`.
 
 use super::api::{Command, ItemState, Lineage, Report, Request, Update};
-use super::peers::{self, Call};
+use super::calls::{self, Call};
+use super::error::{Error, Result, fail};
+use super::node::{Node, Task, on_thread};
 use super::source::Source;
 use super::topics::SourceTopics;
-use super::{
-    Error, Node, Result, Task, fail, failback, fence, on_thread, readiness, report, schemas, site,
-    status, verify,
-};
+use super::{failback, failover, fence, readiness, report, schemas, site, sizes, status, verify};
 use crate::limits::{
     COMMAND_TIMEOUT, NAME_BYTES_MAX, ROUND_INTERVAL, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
 };
@@ -139,7 +138,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::Sync => {
             task.mirror(&image)?;
             let controller = image.controller().unwrap_or(task.node.host.node);
-            let problems = peers::call(task, controller, Call::Sync).await?;
+            let problems = calls::call(task, controller, Call::Sync).await?;
             // The caller goes on to ask this node about the topics that the round has created.
             if controller != task.node.host.node {
                 task.node.host.catch_up(STALL_TIMEOUT).await.map_err(Error)?;
@@ -181,7 +180,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             })
             .await;
         }
-        Command::Site(request) => return site::serve(task, request).await,
+        Command::Site(request) => return serve_site(task, request).await,
         Command::Move { topics, to } => return Ok(json!(move_away(task, topics, to).await?)),
         Command::Update(update) => {
             Step::Configure(updated(task, task.mirror(&image)?, update).await?)
@@ -201,7 +200,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
         Command::Failover(patterns) | Command::FailoverWith { patterns, .. } => {
             let topics = chosen(task, &image, patterns.clone())?;
-            readiness::record_failover(task, &patterns).await?;
+            failover::record_gaps(task, &patterns).await?;
             if topics.is_none() {
                 schemas::prepare_release(task).await?;
             }
@@ -225,7 +224,7 @@ async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> R
     let check = async move |task: &Task, source: Source| {
         let source_topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?;
         if !source_topics.uncreated(&task.node.image()).is_empty() {
-            peers::call(
+            calls::call(
                 task,
                 task.node.image().controller().unwrap_or(task.node.host.node),
                 Call::Sync,
@@ -437,7 +436,7 @@ pub(super) async fn settled_ends(
     loop {
         let topics: Vec<_> =
             ids.iter().filter_map(|id| task.node.image().topic_by_id(*id).cloned()).collect();
-        let ends = peers::ends(task, &topics, false).await;
+        let ends = calls::ends(task, &topics, false).await;
         let all: Result<_> = topics
             .iter()
             .map(|topic| {
@@ -459,5 +458,18 @@ pub(super) async fn settled_ends(
             return all;
         }
         sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn serve_site(task: &Task, request: site::Request) -> Result<Value> {
+    match request {
+        site::Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),
+        site::Request::Sizes(starts) => Ok(json!(sizes::from(task, &starts).await?)),
+        site::Request::Fence { to, .. } if to.len().max(task.name.len()) > NAME_BYTES_MAX => {
+            fail("the name is too long")
+        }
+        site::Request::Fence { topics, to } => {
+            task.commit(Step::Fenced(topics, to)).await.map(|()| Value::Null)
+        }
     }
 }

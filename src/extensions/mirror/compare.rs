@@ -4,8 +4,10 @@
 //! later record of its key.
 
 use super::batches::{self, Digest};
+use super::error::{Error, Result, fail};
+use super::node::Task;
 use super::source::{Source, same_topic};
-use super::{Error, Result, Task, fail, logs, pace};
+use super::{logs, pace};
 use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;

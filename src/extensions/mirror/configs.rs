@@ -1,6 +1,6 @@
 //! Which of a source topic's configs its copy gets.
 
-use super::Result;
+use super::error::Result;
 use super::source::{Source, Topics};
 use crate::limits::ROWS_MAX;
 use purlin_base::ordered::Tree;

@@ -1,10 +1,12 @@
 //! Copies the partitions of one mirror that this node leads.
 
 use super::compare::{self, Difference};
+use super::error::Result;
 use super::fetcher::{self, Shared};
+use super::node::{Task, on_thread};
+use super::pace;
 use super::slot::Slot;
 use super::source::Source;
-use super::{Result, Task, on_thread, pace};
 use crate::limits::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };

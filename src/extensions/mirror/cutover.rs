@@ -1,11 +1,11 @@
 //! The steps after a cut-over or failback is decided. Each can be repeated.
 
 use super::api::{Command, Lineage};
-use super::source::{Source, same_topic};
-use super::{Result, Task, fail, groups, pauses, peers, schemas};
-use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{PartitionIndex, TopicId};
-use purlin_client_core::bulk::Bound;
+use super::error::{Result, fail};
+use super::node::Task;
+use super::source::Source;
+use super::{calls, groups, pauses, schemas};
+use purlin_base::types::TopicId;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Fork, Phase, Step};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ async fn end(task: &Task) -> Result<()> {
             .collect()
     };
     let image = task.node.image();
-    let settled = peers::ends(task, &ending(false), false).await.into_iter().filter(
+    let settled = calls::ends(task, &ending(false), false).await.into_iter().filter(
         |((topic, index), end)| {
             end.is_settled
                 && image
@@ -56,7 +56,7 @@ async fn end(task: &Task) -> Result<()> {
     }
 
     let mut ready = ending(true);
-    let ends = peers::ends(task, &ready, true).await;
+    let ends = calls::ends(task, &ready, true).await;
     ready.retain(|topic| {
         topic.partitions().all(|(index, _)| {
             ends.get(&(topic.id, index)).is_some_and(|end| end.is_settled && end.open.is_empty())
@@ -105,43 +105,4 @@ pub(super) async fn release(
         source.ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
     }
     Ok(())
-}
-
-/// The promoted partitions whose source has got more records.
-pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
-    let image = task.node.image();
-    let links: BTreeMap<_, _> = image
-        .state()
-        .mirrored(&task.name)
-        .filter(|mirrored| mirrored.1.is_promoted)
-        .map(|(topic, link)| (topic.name.as_str(), (topic.id, link)))
-        .collect_tree();
-    let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
-    let same = links
-        .iter()
-        .filter_map(|(name, (_, link))| same_topic(&listed, name, link.source_id).ok())
-        .map(|topic| (topic.name.clone(), topic.clone()))
-        .collect_tree();
-    let mut problems = Vec::new();
-    let mut overrun = Vec::new();
-    for ((topic, index), end) in source.offsets(&same, Bound::HighWatermark).await? {
-        let Some((id, link)) = links.get(&*topic) else { continue };
-        let Some(fork) = link.fork(PartitionIndex(index)).filter(|fork| *fork < end) else {
-            continue;
-        };
-        let offsets = format!("at offsets {fork} to {}", end.plus(-1));
-        problems.push(format!(
-            "the source's {topic}-{index} was written after the promotion, {offsets}"
-        ));
-        overrun.extend((!link.is_overrun).then_some(*id));
-    }
-    if !problems.is_empty() {
-        // The source's host names may have just been pointed at this cluster, whose ends are beyond the forks.
-        source.confirm().await?;
-    }
-    overrun.dedup();
-    if !overrun.is_empty() {
-        task.commit(Step::Overrun(overrun)).await?;
-    }
-    Ok(problems)
 }

@@ -1,13 +1,15 @@
 //! The controller's work for one mirror: rounds that copy all but the records, and cut-overs.
 
+use super::board::Duty;
+use super::error::{Result, fail};
 use super::items::Item;
+use super::late_writes;
+use super::node::Task;
 use super::readiness::{or_gap, publish};
 use super::source::Source;
-use super::status::{self, Duty};
+use super::status;
 use super::writers::Sightings;
-use super::{
-    Result, Task, access, broker_settings, cutover, fail, groups, quotas, schemas, topics,
-};
+use super::{access, broker_settings, cutover, groups, quotas, schemas, topics};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
@@ -152,7 +154,7 @@ impl Director {
     async fn round(&self, source: &Source, is_open: bool) -> Result<()> {
         let task = &self.task;
         source.cluster.forget_topics();
-        if let Ok(written) = cutover::watch(task, source).await {
+        if let Ok(written) = late_writes::watch(task, source).await {
             self.note(Duty::Watch, Ok(written));
         }
         if !is_open {

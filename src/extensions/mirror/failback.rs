@@ -3,9 +3,11 @@
 use super::access::Preview;
 use super::api::Command;
 use super::commands::{add, admit, settled_ends};
+use super::error::{Error, Result, fail};
+use super::node::Task;
 use super::site::{Split, TopicOffsets, Truncation};
 use super::source::{Source, Topics};
-use super::{Error, Result, Task, compare, fail, memberships, peers, readiness, report, status};
+use super::{calls, compare, memberships, readiness, report, status};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
@@ -91,7 +93,7 @@ pub(super) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let image = task.node.image();
     let topics =
         Vec::from_iter(split.forks.iter().filter_map(|(id, _)| image.topic_by_id(*id).cloned()));
-    let found = peers::ends(task, &topics, false).await;
+    let found = calls::ends(task, &topics, false).await;
     let ends = topics.iter().map(|topic| {
         // A leader that does not respond may have records beyond the fork.
         let end =

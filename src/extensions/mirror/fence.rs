@@ -10,8 +10,10 @@
 //! may be production, during a rehearsal.
 
 use super::api::Command;
+use super::error::{Error, Result, fail};
+use super::node::{Task, on_thread};
+use super::site;
 use super::source::{self, Source, same_topic};
-use super::{Error, Result, Task, fail, on_thread, site};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, STALL_TIMEOUT};
 use futures::FutureExt;
 use purlin_base::ordered::Tree as _;

@@ -1,10 +1,12 @@
 //! Fetches a mirror's partitions from one broker of the source.
 
+use super::error::{Result, fail};
 use super::fetch_session::{FetchSession, Wanted};
 use super::follower::{Effect, Fetched, Follower};
+use super::node::Task;
 use super::slot::Slots;
 use super::source::Source;
-use super::{Result, Task, fail, logs, pace};
+use super::{logs, pace};
 use crate::limits::{FETCH_WAIT_MS, PARTITION_BYTES_MAX};
 use bytes::Bytes;
 use purlin_admin_api::tags::KNOWN_PARTITIONS_TAG;

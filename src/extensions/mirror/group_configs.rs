@@ -2,10 +2,11 @@
 //!
 //! Invariant: a value that was set in this cluster stays.
 
+use super::error::Result;
 use super::groups::SourceGroups;
 use super::items::Item;
+use super::node::Task;
 use super::source::{Source, is_denied};
-use super::{Result, Task};
 use crate::limits::ROWS_MAX;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;

@@ -1,11 +1,13 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
+use super::calls::{self, Call, Copy};
+use super::error::{Error, Result, fail};
 use super::group_configs::Readers;
 use super::items::{Item, ItemState};
-use super::peers::{self, Call};
+use super::node::Task;
 use super::redrives::{self, Redrives};
 use super::source::{Source, same_topic};
-use super::{Error, Result, Task, fail, group_configs, group_items, readiness, visibility};
+use super::{group_configs, group_items, readiness, visibility};
 use crate::limits::{RETRY_TIMEOUT, ROWS_MAX};
 use futures::StreamExt;
 use purlin_admin_api::positions::{CommittedOffset, Positions, SharePosition};
@@ -21,7 +23,6 @@ use purlin_coordinator::share::{Refusal, Reset};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Link, PartitionId, Phase, Sheet};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -29,15 +30,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const CONCURRENCY: usize = 16;
-
-/// One group's positions, on their way to its coordinator.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Copy {
-    group: String,
-    offsets: Vec<CommittedOffset>,
-    shares: Vec<SharePosition>,
-    mode: CopyMode,
-}
 
 fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -229,7 +221,7 @@ async fn limits(
             .collect()
     };
     let requested = followed();
-    let ends = peers::ends(task, &requested, false).await;
+    let ends = calls::ends(task, &requested, false).await;
     let board = super::status::gather(task).await;
     if !required.is_empty()
         && ends.values().filter(|end| end.is_settled).count()
@@ -498,7 +490,7 @@ async fn send(
             None => Call::Group(copy.clone(), reply),
         };
         let outcome = match leader {
-            Some(node) => peers::call(task, node, call).await,
+            Some(node) => calls::call(task, node, call).await,
             None => fail("its coordinator is unavailable"),
         };
         if outcome.is_ok() || Instant::now() >= deadline {

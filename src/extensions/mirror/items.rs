@@ -276,6 +276,14 @@ pub fn how_to_waive<'a>(mirror: &str, gaps: impl IntoIterator<Item = &'a Item>) 
     Some(format!("to go without an item: purlin mirror update {mirror} --waive {name}"))
 }
 
+/// Joins the first names for a message, and counts the rest.
+pub(super) fn abridged(names: &[String]) -> String {
+    const LISTED_MAX: usize = 50;
+    let more = names.len().saturating_sub(LISTED_MAX);
+    names[..names.len() - more].join(", ")
+        + &if more > 0 { format!(" and {more} more") } else { String::new() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

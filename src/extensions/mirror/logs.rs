@@ -1,6 +1,7 @@
 //! The mirrored logs that this node leads.
 
-use super::{Node, Result};
+use super::error::Result;
+use super::node::Node;
 use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;

@@ -1,8 +1,8 @@
 //! Copies the memberships of groups from a Purlin source. As with ACLs, it removes only those that it
 //! has added, and names any other that the source has revoked.
 
-use super::Result;
 use super::api::Command;
+use super::error::Result;
 use super::items::Item;
 use super::source::{Source, is_denied};
 use purlin_base::ordered::CollectTree as _;

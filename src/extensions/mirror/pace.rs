@@ -1,40 +1,21 @@
 //! What holds back a mirror's reading on one node: its `--max-rate`, which copies and comparisons
 //! share, and the source's quota. Whoever waits for a copy allows for both.
 
-use super::Task;
-use super::peers::{self, Call};
+use super::calls::{self, Call};
+use super::node::Task;
+use super::paces::Pace;
 use crate::limits::STALL_TIMEOUT;
 use futures::future::join_all;
 use purlin_backup::THROTTLED_MAX;
-use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::Tree as _;
 use purlin_metadata::Image;
 use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::fetcher::Throttle;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(20);
-
-/// By mirror.
-#[derive(Debug, Default)]
-pub(super) struct Paces(Mutex<BTreeMap<String, Pace>>);
-
-#[derive(Debug, Default)]
-struct Pace {
-    /// The count of applied metadata entries for which `limit` holds.
-    applied: u64,
-    /// This node's bytes per second.
-    limit: Option<(u64, Throttle)>,
-    held_until: Option<Instant>,
-}
-
-impl Paces {
-    pub(super) fn forget_deleted(&self, image: &Image) {
-        self.0.lock().retain(|name, _| image.state().mirrors().get(name).is_some());
-    }
-}
 
 /// The nodes that lead partitions of the mirror share its rate equally. Topics that are cut over
 /// count only when all are, since they are then still compared.
@@ -118,6 +99,6 @@ pub(super) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -
     }
     let image = task.node.image();
     let nodes = image.brokers_alive();
-    let held = join_all(nodes.map(|node| peers::call(task, node.id, Call::Held))).await;
+    let held = join_all(nodes.map(|node| calls::call(task, node.id, Call::Held))).await;
     is_stall(idle, held.contains(&Ok(true)))
 }

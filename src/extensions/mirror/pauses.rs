@@ -3,7 +3,9 @@
 //! A copy deletes nothing while its source is gone. Without a pause, a failover after eight days would
 //! delete the only copy of every record.
 
-use super::{Result, Task, topics};
+use super::error::Result;
+use super::node::Task;
+use super::topics;
 use purlin_base::types::TimestampMs;
 use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
 use purlin_base::types::retention::RetentionTime;

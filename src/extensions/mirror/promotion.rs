@@ -1,13 +1,14 @@
 //! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster see.
 
 use super::api::Command;
+use super::board::Duty;
 use super::director::{self, Director};
-use super::items::{Item, ItemState, Names, Scope};
+use super::error::{Result, fail};
+use super::items::{Item, ItemState, Names, Scope, abridged};
+use super::node::Task;
 use super::source::{Source, Topics, same_topic};
 use super::topics::SourceTopics;
-use super::{
-    Result, Task, access, cutover, fail, groups, peers, readiness, schemas, status, writers,
-};
+use super::{access, calls, cutover, groups, readiness, schemas, status, writers};
 use crate::limits::STILLNESS;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
@@ -138,7 +139,7 @@ impl Promotion<'_> {
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
-        let known = task.board(|board| board.sections.get(&status::Duty::Schemas).cloned());
+        let known = task.board(|board| board.sections.get(&Duty::Schemas).cloned());
         if known.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
@@ -205,7 +206,7 @@ impl Promotion<'_> {
         if moved.is_empty() {
             return Ok(());
         }
-        let moved = super::report::some(&moved);
+        let moved = abridged(&moved);
         fail(format!(
             "the source is still being written: the end of {moved} has moved; stop its producers"
         ))
@@ -220,7 +221,7 @@ impl Promotion<'_> {
             self.check_still().await?;
             let topics = self.topics();
             let board = status::gather(self.task).await;
-            let ends = peers::ends(self.task, &topics, false).await;
+            let ends = calls::ends(self.task, &topics, false).await;
             let mut behind = None;
             let mut is_comparing = false;
             let mut is_failing = false;

@@ -1,8 +1,10 @@
 //! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
 
+use super::error::Result;
 use super::items::{Item, ItemState};
+use super::node::Task;
 use super::source::{Source, is_denied};
-use super::{Result, Task, visibility};
+use super::visibility;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::bulk::or_empty;
 use purlin_metadata::state::mirror::Settings;

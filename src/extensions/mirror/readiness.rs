@@ -2,16 +2,16 @@
 //! waivers and the gaps that have to outlast a controller.
 
 use super::api::{State, TopicRow};
-use super::items::{Item, ItemState, Names, Readiness, Scope, check_waiver};
-use super::peers::{self, Call};
+use super::board::{Board, Duty};
+use super::calls::{self, Call};
+use super::error::{Error, Result, fail};
+use super::group_items;
+use super::items::{Item, ItemState, Readiness, Scope, check_waiver};
+use super::node::Task;
 use super::source::Source;
-use super::status::{self, Board, Duty};
-use super::{Error, Result, Task, fail, group_items};
 use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The parts of the list, which the director replaces one at a time, and the kinds in each.
 const SECTIONS: [(Duty, &[&str]); 5] = [
@@ -21,9 +21,6 @@ const SECTIONS: [(Duty, &[&str]); 5] = [
     (Duty::Access, &["user", "membership", "acl"]),
     (Duty::Schemas, &["subject"]),
 ];
-
-/// Once the whole mirror is cut over, only the section `Duty::Watch` is kept current.
-pub(super) type Sections = BTreeMap<Duty, Arc<[Item]>>;
 
 /// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the source is lost.
 /// A waiver accepts what the login cannot see, so it does not cover such a failure.
@@ -182,7 +179,7 @@ async fn of_director(task: &Task, scope: &Scope) -> Readiness {
     else {
         return local(task, scope);
     };
-    let asked = peers::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
+    let asked = calls::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
     asked.unwrap_or_else(|_| local(task, scope))
 }
 
@@ -234,37 +231,4 @@ pub(super) async fn gather(
 
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {
     as_items(notes(task, Sheet::FailoverGaps)).collect()
-}
-
-/// Stores what a failover of these topics leaves behind.
-pub(super) async fn record_failover(task: &Task, patterns: &[String]) -> Result<()> {
-    let image = task.node.image();
-    let mirror = task.mirror(&image)?;
-    if mirror.intake == Intake::Closed {
-        return Ok(());
-    }
-    let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
-    let old = notes(task, Sheet::FailoverGaps);
-    let list = found.readiness.unwrap_or_default().without_values();
-    let mut new = old.clone();
-    let chosen = Names::new(patterns);
-    for row in found.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
-    {
-        let cause = match row.lag.lag_records {
-            0 if patterns.is_empty() => continue,
-            0 => "what the source gets from then on is not copied".to_owned(),
-            lag => format!("at least {lag} of its records were not copied"),
-        };
-        new.insert(format!("topic:{}", row.topic), cause);
-    }
-    // While other topics are mirrored, the gaps that concern all of them can still be closed.
-    let stays = |gap: &&Item| {
-        gap.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
-    };
-    new.extend(
-        list.with(ItemState::LeftOut)
-            .filter(stays)
-            .map(|gap| (gap.name.clone(), gap.cause.clone())),
-    );
-    rewrite(task, Sheet::FailoverGaps, &old, &new).await
 }

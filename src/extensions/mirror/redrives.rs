@@ -1,9 +1,11 @@
 //! How the position of a queue's redrive follows. It lies in the dead-letter topic, but describes
 //! the records of the queue's own topics, so it moves when they do.
 
+use super::error::Result;
 use super::group_configs::Readers;
+use super::late_writes;
+use super::node::Task;
 use super::source::Source;
-use super::{Result, Task, cutover};
 use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::types::TopicId;
 use purlin_metadata::Image;
@@ -61,7 +63,7 @@ impl Redrives {
         let image = task.node.image();
         let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);
         if self.targets.keys().map(String::as_str).any(is_promoted) {
-            match cutover::watch(task, source).await {
+            match late_writes::watch(task, source).await {
                 Err(error) if !self.needed.is_empty() => return Err(error),
                 result => self.is_watch_failing = result.is_err(),
             }

@@ -2,12 +2,14 @@
 
 use super::access::Preview;
 use super::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
+use super::error::Result;
 use super::groups::SourceGroups;
-use super::items::{Item, ItemState, Readiness, Scope};
+use super::items::{Item, ItemState, Readiness, Scope, abridged};
+use super::node::Task;
 use super::readiness::or_gap;
 use super::source::Source;
 use super::topics::SourceTopics;
-use super::{Result, Task, access, batches, director, group_configs, schemas, source_sizes};
+use super::{access, batches, director, group_configs, schemas, source_sizes};
 use crate::limits::STALL_TIMEOUT;
 use futures::StreamExt;
 use purlin_backup::inventory::{INVENTORY, Kind};
@@ -99,7 +101,7 @@ pub(super) async fn check_failback(
         item.cause = format!("as the old source sees it, {}", item.cause);
     }
     let refusal = Readiness::of(&items, &scope).refusal(&task.name, ItemState::LeftOut);
-    refusal.map_or(Ok(scope.waivers), super::fail)
+    refusal.map_or(Ok(scope.waivers), crate::error::fail)
 }
 
 pub(super) async fn write(
@@ -133,7 +135,7 @@ pub(super) async fn write(
     report.not_copied.extend(
         by_config
             .into_iter()
-            .map(|(config, names)| format!("config {config} (topics {})", some(&names))),
+            .map(|(config, names)| format!("config {config} (topics {})", abridged(&names))),
     );
     let parts = [
         ("sizes and message formats", records(source, source_topics, &mut report).await),
@@ -144,13 +146,6 @@ pub(super) async fn write(
         Some(format!("{what} could not be checked: {}", outcome.err()?.0))
     }));
     Ok(report)
-}
-
-pub(super) fn some(names: &[String]) -> String {
-    const LISTED_MAX: usize = 50;
-    let more = names.len().saturating_sub(LISTED_MAX);
-    names[..names.len() - more].join(", ")
-        + &if more > 0 { format!(" and {more} more") } else { String::new() }
 }
 
 async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
@@ -225,9 +220,10 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
             .map(|transaction| transaction.transactional_id)
             .collect();
     if !ids.is_empty() {
-        report
-            .not_copied
-            .push(format!("transactional ids, whose producers have to restart: {}", some(&ids)));
+        report.not_copied.push(format!(
+            "transactional ids, whose producers have to restart: {}",
+            abridged(&ids)
+        ));
     }
     Ok(())
 }
@@ -238,7 +234,7 @@ async fn features(source: &Source, report: &mut Report) -> Result<()> {
         report.not_copied.push(format!(
             "the configs of {}: {}",
             it.resource.label(&it.name),
-            some(&Vec::from_iter(it.values.into_keys()))
+            abridged(&Vec::from_iter(it.values.into_keys()))
         ));
     }
     let configs = source

@@ -1,8 +1,10 @@
 //! Copies the source's schema registry. Until the mirror ends, this one assigns no ids of its own.
 
+use super::error::{Error, Result};
 use super::items::Item;
+use super::node::Task;
+use super::readiness;
 use super::source::Source;
-use super::{Error, Result, Task, readiness};
 use purlin_admin_api::registry::Reply;
 use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::types::text::shell_word;
@@ -93,7 +95,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
         if !source.settings.without_schemas
             && source.topics(Some(&[CONFLUENT_TOPIC])).await?.contains_key(CONFLUENT_TOPIC)
         {
-            return super::fail("set schema.registry.url in the --from-config file");
+            return crate::error::fail("set schema.registry.url in the --from-config file");
         }
         return Ok(Default::default());
     };

@@ -1,11 +1,7 @@
 //! The requests that concern the two sites of a mirror after a cut-over, and their replies.
 
-use super::{Result, Task, fail, failback, sizes};
-use crate::limits::NAME_BYTES_MAX;
 use purlin_base::types::{Offset, TopicId};
-use purlin_metadata::state::mirror::Step;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Part of the reply of a release that does not know a request.
@@ -75,17 +71,4 @@ impl Request {
 /// Whether a request was refused because of the cluster's release or metadata version.
 pub fn is_unsupported(cause: &str) -> bool {
     cause.contains(UNKNOWN_REQUEST) || cause.contains("needs metadata version")
-}
-
-pub(super) async fn serve(task: &Task, request: Request) -> Result<Value> {
-    match request {
-        Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),
-        Request::Sizes(starts) => Ok(json!(sizes::from(task, &starts).await?)),
-        Request::Fence { to, .. } if to.len().max(task.name.len()) > NAME_BYTES_MAX => {
-            fail("the name is too long")
-        }
-        Request::Fence { topics, to } => {
-            task.commit(Step::Fenced(topics, to)).await.map(|()| Value::Null)
-        }
-    }
 }

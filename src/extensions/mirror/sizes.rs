@@ -1,8 +1,9 @@
 //! How much of a topic lies beyond given offsets, for the plan of a failback.
 
-use super::peers::{self, Call};
+use super::calls::{self, Call};
+use super::error::{Error, Result, fail};
+use super::node::{Node, Task};
 use super::site::{Size, TopicOffsets};
-use super::{Error, Node, Result, Task, fail};
 use futures::future::join_all;
 use purlin_base::types::Offset;
 use purlin_metadata::state::mirror::PartitionId;
@@ -22,11 +23,11 @@ pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
             by_leader.entry(leader).or_default().push(((topic.id, index), start));
         }
     }
-    let calls = by_leader
+    let requests = by_leader
         .into_iter()
-        .map(|(node, led)| peers::call(task, node, move |reply| Call::Sizes(led, reply)));
+        .map(|(node, led)| calls::call(task, node, move |reply| Call::Sizes(led, reply)));
     let mut sizes = BTreeMap::<_, Size>::new();
-    for rows in join_all(calls).await {
+    for rows in join_all(requests).await {
         for ((id, _), size) in rows? {
             let Some(topic) = image.topic_by_id(id) else { continue };
             let total = sizes.entry(topic.name.to_string()).or_default();

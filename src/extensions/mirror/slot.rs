@@ -1,10 +1,11 @@
 //! One partition in a copier, for one leader epoch: its follower, and where that fetches from.
 
+use super::board::Progress;
+use super::error::{Error, Result};
 use super::fetch_session::Wanted;
 use super::follower::{Effect, Follower};
+use super::logs;
 use super::source::{Topics, same_topic};
-use super::status::Progress;
-use super::{Error, Result, logs};
 use crate::limits::PARTITION_BYTES_MAX;
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};

@@ -1,7 +1,8 @@
 //! The connection to a mirror's source.
 
 use super::api::{self, Command, Lineage};
-use super::{Error, Result, Task, fail};
+use super::error::{Error, Result, fail};
+use super::node::Task;
 use crate::limits::{FETCH_WAIT_MS, RETRY_TIMEOUT};
 use purlin_backup::Quota;
 use purlin_base::ordered::CollectTree as _;

@@ -92,7 +92,7 @@ pub(super) async fn measure(
 }
 
 /// Empty for a Kafka without tiered storage, which would take the question for one about a time.
-async fn local_starts(source: &Source, topics: &Topics) -> super::Result<Offsets> {
+async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<Offsets> {
     let connection = source.cluster.any_connection().await?;
     if connection.version_of::<ListOffsetsRequest>(i16::MAX) < Some(LOCAL_START_VERSION) {
         return Ok(Offsets::new());

@@ -1,76 +1,25 @@
 //! What mirrors tell about themselves, for commands, the console, health and metrics.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
-use super::peers::{self, Call};
-use super::{Node, Result, Task, readiness};
+use super::board::{Board, Duty};
+use super::calls::{self, Call};
+use super::error::Result;
+use super::node::{Node, Task};
+use super::readiness;
 use crate::limits::{FAILING_MS, FETCH_WAIT_MS, ROWS_MAX};
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{LeaderEpoch, PartitionIndex, TimestampMs};
+use purlin_base::types::{PartitionIndex, TimestampMs};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
-    Checkpoint, Intake, Link, Mirror, PartitionId, Phase, Settings, Step,
+    Checkpoint, Intake, Link, Mirror, PartitionId, Phase, Settings,
 };
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const LAGGING_MS: i64 = 60_000;
 const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
-
-/// One partition, as its copier sees it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Progress {
-    pub(super) epoch: LeaderEpoch,
-    pub(super) known: Checkpoint,
-    /// The source is known to continue the copy.
-    pub(super) is_current: bool,
-    pub(super) problem: Option<String>,
-}
-
-/// A part of the director's work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Duty {
-    Source,
-    Topics,
-    Configs,
-    Groups,
-    Access,
-    Schemas,
-    CutOver,
-    Watch,
-}
-
-/// What a mirror's threads on one node have last reported.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Board {
-    pub(super) partitions: BTreeMap<PartitionId, Progress>,
-    pub(super) problems: BTreeMap<Duty, Vec<String>>,
-    pub(super) bytes: u64,
-    /// Requests for a round of the director, and how many of them are served.
-    pub(super) asked: u64,
-    pub(super) served: u64,
-    /// How many of the requests a round of schemas has served.
-    #[serde(skip)]
-    pub(super) schemas_served: u64,
-    #[serde(skip)]
-    pub(super) sections: readiness::Sections,
-    /// A hash of each group's positions at the source, as of the last round that copied them all.
-    #[serde(skip)]
-    pub(super) groups: Option<Arc<BTreeMap<String, u64>>>,
-}
-
-impl Board {
-    /// The step that stores how far each partition has come.
-    pub(super) fn checkpoint(self) -> Step {
-        let rows = self
-            .partitions
-            .into_iter()
-            .map(|(partition_id, progress)| (partition_id, progress.epoch, progress.known));
-        Step::Checkpoint(rows.collect())
-    }
-}
 
 pub(super) fn label(image: &Image, (topic, index): PartitionId) -> String {
     format!("{}-{index}", image.topic_by_id(topic).map_or("?", |topic| topic.name.as_str()))
@@ -99,7 +48,7 @@ pub(super) fn local(task: &Task) -> Board {
 pub(super) async fn gather(task: &Task) -> Board {
     let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
     let mut all = Board::default();
-    for board in join_all(nodes.into_iter().map(|node| peers::call(task, node, Call::Status)))
+    for board in join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
         .await
         .into_iter()
         .flatten()

@@ -2,9 +2,11 @@
 
 use super::api::Lineage;
 use super::configs::{self, Configs};
+use super::error::{Result, fail};
 use super::items::{Item, ItemState};
+use super::node::Task;
 use super::source::{Source, Topics, same_topic};
-use super::{Result, Task, fail, readiness, visibility};
+use super::{readiness, visibility};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
@@ -369,7 +371,9 @@ async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) ->
     }
     let mut ends = match source.offsets(&theirs, Bound::HighWatermark).await {
         Ok(ends) => ends,
-        Err(super::Error(cause)) => return theirs.keys().map(|name| gap(name, &cause)).collect(),
+        Err(crate::error::Error(cause)) => {
+            return theirs.keys().map(|name| gap(name, &cause)).collect();
+        }
     };
     ends.retain(|(topic, index), end| {
         links
@@ -454,7 +458,7 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
     let state = image.state();
     for (topic, link) in state.mirrored(mirror).filter(|(_, link)| link.phase.copies()) {
         let name = topic.name.as_str();
-        if let Err(super::Error(cause)) = same_topic(listed, name, link.source_id) {
+        if let Err(crate::error::Error(cause)) = same_topic(listed, name, link.source_id) {
             let advice = format!(
                 "keep the copy with purlin mirror failover {mirror} --topic {name}, or delete it here"
             );

@@ -1,15 +1,17 @@
 //! `purlin mirror verify`: each node compares the partitions that it leads, for as long as it is asked.
 
 use super::api::Verification;
+use super::calls::{self, Call};
+use super::error::{Result, fail};
 use super::items::Names;
-use super::peers::{self, Call};
+use super::jobs::Job;
+use super::node::{Task, on_thread};
 use super::source::{Source, same_topic};
-use super::{Result, Task, compare, fail, logs, on_thread, status};
-use crate::limits::{JOBS_MAX, STALL_TIMEOUT};
+use super::{compare, logs, status};
+use crate::limits::JOBS_MAX;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use purlin_base::env::spawn;
-use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_metadata::state::mirror::{PartitionId, Phase};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,24 +23,6 @@ use tokio::time::{Instant, timeout};
 const DIFFERENCES_MAX: usize = 20;
 
 const CONCURRENCY: usize = 4;
-
-#[derive(Debug)]
-struct Job {
-    requested_at: Instant,
-    outcome: watch::Receiver<Verification>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Jobs(Mutex<BTreeMap<i32, Job>>);
-
-impl Jobs {
-    /// Those that are still asked for.
-    fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
-        let mut jobs = self.0.lock();
-        jobs.retain(|_, job| job.requested_at.elapsed() < STALL_TIMEOUT);
-        jobs
-    }
-}
 
 /// The state of the verification over all nodes.
 pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
@@ -57,7 +41,7 @@ pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
     }
     let mut all = Verification { is_done: true, ..Default::default() };
     for part in join_all(led.into_iter().map(|(node, partition_ids)| {
-        peers::call(task, node, move |reply| Call::Verify(id, partition_ids, reply))
+        calls::call(task, node, move |reply| Call::Verify(id, partition_ids, reply))
     }))
     .await
     {

@@ -1,6 +1,6 @@
 //! Finds out what the source hides from the mirror's login. Its lists omit such items without a word.
 
-use super::Result;
+use super::error::Result;
 use super::items::{Item, ItemState};
 use super::source::{Source, is_denied};
 use purlin_base::ordered::CollectTree as _;

@@ -3,7 +3,7 @@
 //! A topic is quiet once it has been silent for longer than its producers used to pause. The records'
 //! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.
 
-use super::Result;
+use super::error::Result;
 use super::items::{Item, ItemState};
 use super::source::{Source, Topics};
 use futures::future::try_join_all;

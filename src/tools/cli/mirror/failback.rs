@@ -15,6 +15,7 @@ use purlin_client_core::admin::assessment::Assessor;
 use purlin_client_core::bulk::{Bound, Bulk};
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Security};
 use purlin_mirror::api::{self, Command, Description, Settings, State, TopicRow};
+use purlin_mirror::history::share_history;
 use purlin_mirror::site::{self, Split, TopicOffsets};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -226,14 +227,9 @@ async fn starts_of(
     {
         let common = (*fork).min(*end);
         if common > Offset::ZERO
-            && !api::share_history(
-                [&old.cluster, &new.cluster],
-                &topic.topic,
-                row.partition,
-                common,
-            )
-            .await
-            .map_err(Failure::plain)?
+            && !share_history([&old.cluster, &new.cluster], &topic.topic, row.partition, common)
+                .await
+                .map_err(Failure::plain)?
         {
             *fork = Offset::ZERO;
         }

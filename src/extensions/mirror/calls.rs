@@ -1,0 +1,108 @@
+//! The calls that nodes make to each other about a mirror.
+
+use super::api::{Readiness, Scope, Verification};
+use super::board::Board;
+use super::error::{Result, fail};
+use super::logs::End;
+use super::node::Task;
+use super::site::Size;
+use crate::limits::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
+use futures::future::join_all;
+use purlin_admin_api::positions::{CommittedOffset, SharePosition};
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_coordinator::group::{CopyMode, GroupType};
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::PartitionId;
+use purlin_rpc::{Message, Request, Service};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// One group's positions, on their way to its coordinator.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Copy {
+    pub(super) group: String,
+    pub(super) offsets: Vec<CommittedOffset>,
+    pub(super) shares: Vec<SharePosition>,
+    pub(super) mode: CopyMode,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    Status(Reply<Board>),
+    Sync(Reply<Vec<String>>),
+    Ends {
+        led: Vec<(PartitionId, LeaderEpoch)>,
+        aborts: bool,
+        reply: Reply<Vec<(PartitionId, End)>>,
+    },
+    Group(Copy, Reply<Option<String>>),
+    Verify(i32, Vec<PartitionId>, Reply<Verification>),
+    Sizes(Vec<(PartitionId, Offset)>, Reply<Vec<(PartitionId, Size)>>),
+    Held(Reply<bool>),
+    Items(Scope, Reply<Readiness>),
+    TypedGroup(Copy, GroupType, Reply<Option<String>>),
+}
+
+type Reply<T> = purlin_rpc::Reply<Result<T>>;
+
+/// A call, after the name of its mirror.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Named(pub(super) String, pub(super) Call);
+
+impl Message for Named {
+    const SERVICE: Service = Service::Mirror;
+
+    fn limit(&self) -> Duration {
+        match self.1 {
+            Call::Sync(_) => COMMAND_TIMEOUT,
+            Call::Group(..) | Call::TypedGroup(..) => STALL_TIMEOUT,
+            Call::Status(_) | Call::Items(..) => Duration::from_secs(2),
+            _ => RETRY_TIMEOUT,
+        }
+    }
+}
+
+/// Calls any node, also this one.
+pub(super) async fn call<T: DeserializeOwned>(
+    task: &Task,
+    node: NodeId,
+    call: impl FnOnce(Reply<T>) -> Call,
+) -> Result<T> {
+    let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
+    let response = match node == task.node.host.node {
+        true => {
+            request
+                .serve_by(async |request| (task.node.serve_own)(&task.node, &request).await.ok())
+                .await
+        }
+        false => task.node.host.peers.call(node, request).await.ok(),
+    };
+    response.unwrap_or_else(|| fail(format!("node {node} does not respond")))
+}
+
+/// The ends of the partitions whose leaders respond in the epochs that `topics` have. If it
+/// `aborts`, they first abort their open transactions.
+pub(super) async fn ends(
+    task: &Task,
+    topics: &[Topic],
+    aborts: bool,
+) -> BTreeMap<PartitionId, End> {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    for topic in topics {
+        for (index, decided) in topic.partitions() {
+            if let Some(leader) = decided.leader {
+                by_leader
+                    .entry(leader)
+                    .or_default()
+                    .push(((topic.id, index), decided.leader_epoch));
+            }
+        }
+    }
+    let requests = by_leader
+        .into_iter()
+        .map(|(node, led)| call(task, node, move |reply| Call::Ends { led, aborts, reply }));
+    join_all(requests).await.into_iter().flatten().flatten().collect_tree()
+}

@@ -1,0 +1,41 @@
+//! Records what a failover leaves behind, so that `purlin mirror describe` can show it later.
+
+use super::error::Result;
+use super::items::{Item, ItemState, Names};
+use super::node::Task;
+use super::readiness::{notes, rewrite, scope};
+use super::status;
+use purlin_metadata::state::mirror::{Intake, Sheet};
+
+/// Stores what a failover of these topics leaves behind.
+pub(super) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
+    let image = task.node.image();
+    let mirror = task.mirror(&image)?;
+    if mirror.intake == Intake::Closed {
+        return Ok(());
+    }
+    let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
+    let old = notes(task, Sheet::FailoverGaps);
+    let list = found.readiness.unwrap_or_default().without_values();
+    let mut new = old.clone();
+    let chosen = Names::new(patterns);
+    for row in found.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
+    {
+        let cause = match row.lag.lag_records {
+            0 if patterns.is_empty() => continue,
+            0 => "what the source gets from then on is not copied".to_owned(),
+            lag => format!("at least {lag} of its records were not copied"),
+        };
+        new.insert(format!("topic:{}", row.topic), cause);
+    }
+    // While other topics are mirrored, the gaps that concern all of them can still be closed.
+    let stays = |gap: &&Item| {
+        gap.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
+    };
+    new.extend(
+        list.with(ItemState::LeftOut)
+            .filter(stays)
+            .map(|gap| (gap.name.clone(), gap.cause.clone())),
+    );
+    rewrite(task, Sheet::FailoverGaps, &old, &new).await
+}

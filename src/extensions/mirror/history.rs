@@ -1,0 +1,43 @@
+//! Checks, before a failback, that two clusters hold the same records up to their fork.
+
+use super::api::Settings;
+use super::batches;
+use super::source::Source;
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
+use purlin_replication::partition::Isolation;
+use std::sync::Arc;
+
+/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far as
+/// they still have them.
+pub async fn share_history(
+    clusters: [&Arc<Cluster>; 2],
+    topic: &str,
+    index: i32,
+    end: Offset,
+) -> Result<bool, String> {
+    let read = async |cluster: &Arc<Cluster>| -> crate::error::Result<_> {
+        let source = Source::over(Arc::clone(cluster), &Settings::default())?;
+        let row = source
+            .read(
+                &*cluster.require_topic(topic).await?,
+                index,
+                end.plus(-1),
+                2,
+                Isolation::ReadUncommitted,
+            )
+            .await?;
+        Ok(batches::first(&row.records.unwrap_or_default())?
+            .map(|batch| batches::digests(&batch.1))
+            .transpose()?
+            .unwrap_or_default())
+    };
+    let (one, other) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
+        .await
+        .map_err(|error| error.0)?;
+    Ok(one.iter().filter(|record| record.offset < end).all(|record| {
+        other
+            .binary_search_by_key(&record.offset, |candidate| candidate.offset)
+            .map_or(true, |at| other[at] == *record)
+    }))
+}

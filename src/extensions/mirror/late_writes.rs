@@ -1,0 +1,49 @@
+//! Finds records that the source accepted after a promotion, which no copy has.
+
+use super::error::Result;
+use super::node::Task;
+use super::source::{Source, same_topic};
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionIndex;
+use purlin_client_core::bulk::Bound;
+use purlin_metadata::state::mirror::Step;
+use std::collections::BTreeMap;
+
+/// The promoted partitions whose source has got more records.
+pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
+    let image = task.node.image();
+    let links: BTreeMap<_, _> = image
+        .state()
+        .mirrored(&task.name)
+        .filter(|mirrored| mirrored.1.is_promoted)
+        .map(|(topic, link)| (topic.name.as_str(), (topic.id, link)))
+        .collect_tree();
+    let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
+    let same = links
+        .iter()
+        .filter_map(|(name, (_, link))| same_topic(&listed, name, link.source_id).ok())
+        .map(|topic| (topic.name.clone(), topic.clone()))
+        .collect_tree();
+    let mut problems = Vec::new();
+    let mut overrun = Vec::new();
+    for ((topic, index), end) in source.offsets(&same, Bound::HighWatermark).await? {
+        let Some((id, link)) = links.get(&*topic) else { continue };
+        let Some(fork) = link.fork(PartitionIndex(index)).filter(|fork| *fork < end) else {
+            continue;
+        };
+        let offsets = format!("at offsets {fork} to {}", end.plus(-1));
+        problems.push(format!(
+            "the source's {topic}-{index} was written after the promotion, {offsets}"
+        ));
+        overrun.extend((!link.is_overrun).then_some(*id));
+    }
+    if !problems.is_empty() {
+        // The source's host names may have just been pointed at this cluster, whose ends are beyond the forks.
+        source.confirm().await?;
+    }
+    overrun.dedup();
+    if !overrun.is_empty() {
+        task.commit(Step::Overrun(overrun)).await?;
+    }
+    Ok(problems)
+}

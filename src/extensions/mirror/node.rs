@@ -1,0 +1,161 @@
+//! What the mirrors of one node share, and the handle through which one mirror uses it.
+
+use super::board::Board;
+use super::error::{Error, Result};
+use super::jobs::Jobs;
+use super::paces::Paces;
+use crate::limits::JOBS_MAX;
+use futures::FutureExt;
+use futures::future::{BoxFuture, LocalBoxFuture};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::TimestampMs;
+use purlin_broker::handles::Handles;
+use purlin_broker::tiering::Tiering;
+use purlin_metadata::Image;
+use purlin_metadata::state::mirror::{Change, Mirror, Phase, Step};
+use purlin_rpc::{Declined, Payload};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::sleep;
+
+/// The handler of calls between nodes. It is passed in, because it uses the modules that make calls.
+pub(super) type ServeCall =
+    for<'a> fn(&'a Arc<Node>, &'a Payload) -> BoxFuture<'a, Result<Payload, Declined>>;
+
+/// This node's part in all mirrors.
+#[derive(Debug)]
+pub struct Node {
+    pub(super) host: Arc<Handles>,
+    pub(super) registry: Arc<purlin_registry::Registry>,
+    boards: Mutex<BTreeMap<String, Board>>,
+    pub(super) verifications: Jobs,
+    pub(super) jobs: Semaphore,
+    pub(super) paces: Paces,
+    /// Set once the node has partitions.
+    pub(super) tiering: OnceLock<Weak<Tiering>>,
+    /// Serves the calls that this node makes to itself.
+    pub(super) serve_own: ServeCall,
+}
+
+impl Node {
+    pub(super) fn with_server(
+        host: Arc<Handles>,
+        registry: Arc<purlin_registry::Registry>,
+        serve_own: ServeCall,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            registry,
+            boards: Mutex::default(),
+            verifications: Default::default(),
+            jobs: Semaphore::new(JOBS_MAX),
+            paces: Paces::default(),
+            tiering: OnceLock::new(),
+            serve_own,
+        })
+    }
+
+    pub fn use_tiering(&self, tiering: &Arc<Tiering>) {
+        self.tiering.get_or_init(|| Arc::downgrade(tiering));
+    }
+
+    pub(super) fn image(&self) -> Arc<Image> {
+        self.host.metadata.image()
+    }
+
+    pub(super) fn boards(&self) -> MutexGuard<'_, BTreeMap<String, Board>> {
+        self.boards.lock()
+    }
+
+    pub(super) fn directs(&self, image: &Image) -> bool {
+        image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
+    }
+
+    /// Waits for a later image than `seen`, and lets a burst of changes pass.
+    pub(super) async fn changed(&self, seen: &Image, within: Duration) {
+        self.host.metadata.wait_beyond(seen.applied_count(), within).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+
+    /// Calls to the controller may open connections, which must outlive a mirror's thread.
+    pub(super) async fn call_controller<T: Send + 'static, F>(
+        &self,
+        call: impl FnOnce(purlin_metadata::Handle) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T, purlin_metadata::Error>> + Send + 'static,
+    {
+        Ok(spawn::run_on(self.host.peers.control(), "mirror", call(self.host.metadata.clone()))
+            .await
+            .ok_or(purlin_metadata::Error::Stopped)??)
+    }
+
+    pub(super) async fn on_data<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        spawn::run_on(self.host.peers.data(), "mirror", work)
+            .await
+            .ok_or(purlin_metadata::Error::Stopped)?
+    }
+}
+
+/// Work for one mirror.
+#[derive(Clone)]
+pub(super) struct Task {
+    pub(super) node: Arc<Node>,
+    pub(super) name: String,
+}
+
+impl Task {
+    pub(super) fn new(node: &Arc<Node>, name: &str) -> Self {
+        Self { node: Arc::clone(node), name: name.to_owned() }
+    }
+
+    pub(super) fn mirror<'a>(&self, image: &'a Image) -> Result<&'a Mirror> {
+        image.state().mirrors().get(&self.name).ok_or_else(|| {
+            Error(format!("there is no mirror '{}'; see purlin mirror list", self.name))
+        })
+    }
+
+    pub(super) fn board<T>(&self, edit: impl FnOnce(&mut Board) -> T) -> T {
+        edit(self.node.boards().entry(self.name.clone()).or_default())
+    }
+
+    pub(super) fn now(&self) -> TimestampMs {
+        self.node.host.clock.now()
+    }
+
+    pub(super) fn topics_in(&self, phase: Phase) -> Vec<purlin_metadata::state::Topic> {
+        self.node
+            .image()
+            .state()
+            .mirrored(&self.name)
+            .filter(|mirrored| mirrored.1.phase == phase)
+            .map(|mirrored| mirrored.0.clone())
+            .collect()
+    }
+
+    pub(super) async fn commit(&self, step: Step) -> Result<()> {
+        let change = Change { mirror: self.name.clone(), step };
+        self.node.call_controller(async |controller| controller.change_mirror(change).await).await
+    }
+}
+
+/// Runs work that may wait for the disk or compute for long. Dropping the receiver cancels it.
+pub(super) fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> LocalBoxFuture<'static, T> + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (mut sender, receiver) = oneshot::channel();
+    let run = async move || {
+        tokio::select! {
+            () = sender.closed() => {}
+            outcome = work() => drop(sender.send(outcome)),
+        }
+    };
+    spawn::runtime_thread("purlin-mirror", Box::new(move || run().boxed_local()));
+    receiver
+}
