@@ -1,7 +1,8 @@
 //! A store's client, which is built again when a key file changes or the store needs other requests.
 
+use super::BucketUrl;
 use super::credentials::{CloudStore, ConnectOptions, Settings};
-use super::{BucketUrl, redacted};
+use super::redact::redacted;
 use object_store::ObjectStore;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,6 +3,7 @@
 //! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
 
 use super::location::{BucketUrl, Provider};
+use super::redact::redacted;
 use crate::limits::{BACKOFF_MS_MAX, REQUEST_MS};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
@@ -53,7 +54,7 @@ pub fn aws_credentials(
     let builder = settings.s3_builder(ClientOptions::new())?.with_bucket_name("unused");
     let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let store =
-        builder.build().map_err(|error| super::redacted(error.to_string(), &settings.secrets()))?;
+        builder.build().map_err(|error| redacted(error.to_string(), &settings.secrets()))?;
     Ok((Arc::clone(store.credentials()), region))
 }
 

@@ -1,4 +1,4 @@
-//! Objects under one prefix of an object store.
+//! Stores objects under one prefix of an object store.
 //!
 //! Invariants:
 //! - Credentials appear in no error.
@@ -13,6 +13,7 @@ mod limits;
 mod location;
 mod multipart;
 mod private;
+mod redact;
 #[cfg(test)]
 mod tests;
 pub mod waits;
@@ -35,6 +36,7 @@ use object_store::{
 };
 use private::PrivateRoot;
 use purlin_base::env::sync::{Mutex, MutexGuard};
+use redact::redacted;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -43,8 +45,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Characters of a store's error that are shown.
-const ERROR_CHARS_MAX: usize = 500;
 /// A PUT without a response is sent once more after this time, besides the time for its bytes.
 const HEDGE_MS: u64 = 12_000;
 /// The slowest upload that is not sent twice.
@@ -413,11 +413,4 @@ fn demands_checksum(error: &object_store::Error) -> bool {
 fn summary(text: &str) -> Option<String> {
     let element = |name: &str| Some(text.split_once(name)?.1.split_once("</")?.0.to_owned());
     Some(format!("{}: {}", element("<Code>")?, element("<Message>")?))
-}
-
-/// One short line without the secrets.
-fn redacted(text: String, secrets: &[String]) -> String {
-    let text = secrets.iter().fold(text, |text, secret| text.replace(secret, "[redacted]"));
-    let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").chars().take(ERROR_CHARS_MAX).collect()
 }

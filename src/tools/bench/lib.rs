@@ -1,9 +1,8 @@
-//! Measures brokers as their clients see them: any that speak the Kafka protocol.
-//!
-//! Floor 6.
+//! Measures any broker that speaks the Kafka protocol, as its clients see it.
 //!
 //! | where | what |
 //! |---|---|
+//! | `options` | what to measure, and on which cluster |
 //! | `writers`, `readers` | the clients |
 //! | `seen` | which records a group has read |
 //! | `payload` | what a record carries |
@@ -17,100 +16,34 @@
 //!
 //! Must never: know how a broker works inside.
 
+mod error;
 pub mod limits;
 mod meter;
+mod options;
 mod outcome;
 mod payload;
 mod readers;
 mod seen;
 mod writers;
 
+pub use error::Error;
+pub use options::Options;
 pub use outcome::{Broker, Flow, Latency, Outcome};
 
 use meter::{Counts, Meter, Moment, Sums};
+use options::Target;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{page_cache, rng, usage};
 use purlin_base::plot::{self, Band, Values};
 use purlin_client_core::admin::NewTopic;
 use purlin_client_core::producer::Totals;
-use purlin_client_core::{
-    Admin, Cluster, ClusterOptions, ConsumerOptions, Error as ClientError, ProducerOptions,
-    Security, StartAt,
-};
+use purlin_client_core::{Admin, ClusterOptions, Security, StartAt};
 use readers::{Found, Readers};
-use std::io;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use writers::{Plan, Writers};
-
-/// What to measure.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// A topic that is there; without one the run makes its own, and removes it.
-    pub topic: Option<String>,
-    /// Partitions of a topic of its own.
-    pub partitions: i32,
-    /// Replicas of each; by the cluster's default when not given.
-    pub replicas: Option<i16>,
-    /// Settings of a topic of its own.
-    pub configs: Vec<(String, String)>,
-    /// Clients that write.
-    pub producers: u32,
-    /// Groups that each read everything.
-    pub groups: u32,
-    /// Clients of each group.
-    pub consumers: u32,
-    /// Bytes of a record's value.
-    pub value_bytes: usize,
-    /// Records a second; as fast as the brokers take them otherwise.
-    pub rate: Option<u64>,
-    /// How long nothing counts yet.
-    pub warm_up: Duration,
-    /// How long it is measured then.
-    pub time: Duration,
-    /// Bytes that are written before anybody reads. The run then ends when they are read.
-    pub backlog_bytes: u64,
-    /// Directories on this machine whose files leave the page cache before the backlog is read.
-    pub cold: Vec<PathBuf>,
-    /// How records are sent.
-    pub producer: ProducerOptions,
-    /// How they are read.
-    pub consumer: ConsumerOptions,
-    /// Processes of brokers on this machine whose CPU time and memory are looked at.
-    pub watched: Vec<u32>,
-    /// How all this was asked for, to stand beside the results.
-    pub command: String,
-}
-
-impl Options {
-    /// Bytes of a record as it is sent: no fewer than it has to say.
-    fn record_bytes(&self) -> u64 {
-        self.value_bytes.max(payload::HEAD_BYTES) as u64
-    }
-}
-
-/// Why there is nothing to report.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The brokers.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// The machine.
-    #[error(transparent)]
-    Machine(#[from] io::Error),
-    /// A process that is to be watched.
-    #[error("there is no process {0}")]
-    NoProcess(u32),
-    /// A directory that was to leave the page cache.
-    #[error("{} cannot be taken out of the page cache: {}", .0.display(), .1)]
-    NotEvicted(PathBuf, io::Error),
-    /// Whoever asked for it.
-    #[error("interrupted before anything was measured")]
-    Interrupted,
-}
 
 /// What a run gives.
 #[derive(Debug, Clone)]
@@ -146,18 +79,6 @@ const READ_SHARE_MIN: f64 = 0.95;
 
 /// Writers that have written less of what was due do not keep up.
 const RATE_SHARE_MIN: f64 = 0.98;
-
-/// The cluster under test. Each writer and reader connects to it separately.
-struct Target {
-    options: ClusterOptions,
-    security: Security,
-}
-
-impl Target {
-    async fn connect(&self) -> Result<Arc<Cluster>, ClientError> {
-        Cluster::connect_with(self.options.clone(), self.security.clone()).await
-    }
-}
 
 /// Runs it. `progress` hears how it goes, for people; when `stop` begins, it ends with what there is.
 ///

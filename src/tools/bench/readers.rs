@@ -1,8 +1,10 @@
 //! Clients that read: groups that each read everything, and share it among their members.
 
+use super::error::Error;
 use super::meter::Meter;
+use super::options::{Options, Target};
+use super::payload;
 use super::seen::Seen;
-use super::{Error, Options, payload};
 use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -42,7 +44,7 @@ pub(super) struct Readers {
 impl Readers {
     /// Starts them; they begin at `start`, which is looked up before this returns.
     pub(super) async fn start(
-        cluster: &super::Target,
+        cluster: &Target,
         options: &Options,
         topic: &str,
         meter: &Arc<Meter>,

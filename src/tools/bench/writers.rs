@@ -3,9 +3,10 @@
 //! Each has a thread of its own. The timers of an async runtime are a millisecond late, which is more than
 //! a good broker takes.
 
+use super::error::Error;
 use super::meter::Meter;
+use super::options::{Options, Target};
 use super::payload::{Filling, Head};
-use super::{Error, Options};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
@@ -52,7 +53,7 @@ pub(super) struct Plan {
 
 impl Writers {
     pub(super) async fn start(
-        cluster: &super::Target,
+        cluster: &Target,
         options: &Options,
         topic: &str,
         meter: &Arc<Meter>,

@@ -1,6 +1,6 @@
-//! Jepsen-style failure tests: a cluster, clients, faults, and a judgement on what the clients saw.
+//! Tests a cluster under faults, in the style of Jepsen.
 //!
-//! Floor 6. [`run`] starts the cluster, drives it, breaks and mends it, reads everything back, judges and
+//! [`run`] starts the cluster, drives it, breaks and mends it, reads everything back, judges and
 //! writes the report.
 //!
 //! | where | what |
@@ -14,6 +14,8 @@
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
 //! | `s3` | the bucket of a run with tiered storage |
 //! | `cpu_probe` | how long the run waits for a CPU |
+//! | `recorder` | the history, while it is written |
+//! | `results` | the names of the files that a run leaves |
 //! | `note` | what a history records only for its page |
 //! | [`report`], `page` | the summary, and the HTML report |
 //!
@@ -23,7 +25,9 @@
 //!
 //! Must never: touch anything outside of its own directory, namespaces and topics.
 
+mod chance;
 pub mod check;
+mod child;
 mod cpu_probe;
 pub mod disk;
 pub mod history;
@@ -34,6 +38,7 @@ mod note;
 mod page;
 mod relay;
 pub mod report;
+mod results;
 mod routine;
 pub mod s3;
 mod site;
@@ -45,7 +50,7 @@ pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
 pub use page::page;
 pub use routine::{Chore, Routine};
-pub use site::{Error as SiteError, ProxyKind};
+pub use site::{Error as SiteError, Own, ProxyKind};
 pub use workload::Workload;
 
 use clap::ValueEnum as _;
@@ -59,17 +64,19 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Address, Error as ClientError};
 use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
-use site::Site;
+use results::{EDN, HISTORY, MARK, MARK_LINE, PAGE, RESULTS};
+use site::{Site, clock_library};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use workload::http::{self, Http};
+use workload::recorder::Recorder;
 use workload::share::{self, Share};
 use workload::state::{self, State, Swarm, Tools};
 use workload::tier::Tiering;
-use workload::{Load, REPLICAS, Recorder, World};
+use workload::{Load, REPLICAS, World};
 
 /// Why a run did not come to a judgement.
 #[derive(Debug, thiserror::Error)]
@@ -91,17 +98,6 @@ pub enum Error {
     Occupied(PathBuf),
 }
 
-/// The file that says how to repeat a run, and its first line, which tells a folder of results from others.
-const MARK: &str = "run.txt";
-const MARK_LINE: &str = "results of purlin torture; the next run here removes them";
-
-/// What a run leaves beside what its nodes do.
-const RESULTS: [&str; 5] = [MARK, HISTORY, EDN, PAGE, HEALTH_FILE];
-const HEALTH_FILE: &str = "health.json";
-const HISTORY: &str = "history.jsonl";
-const EDN: &str = "history.edn";
-const PAGE: &str = "report.html";
-
 /// The cluster to test.
 #[derive(Debug, Clone)]
 pub enum Target {
@@ -109,21 +105,6 @@ pub enum Target {
     Own(Own),
     /// One that stands already. Whoever started it brings the faults.
     External(Vec<Address>),
-}
-
-/// A cluster that a run starts.
-#[derive(Debug, Clone)]
-pub struct Own {
-    /// How many nodes.
-    pub nodes: usize,
-    /// Broker settings, as `KEY=VALUE`.
-    pub settings: Vec<String>,
-    /// A known bug that every node has, to see that it is found.
-    pub mutant: Option<String>,
-    /// Whether this process is in namespaces of its own.
-    pub is_apart: bool,
-    /// What lies between a node and its disk that loses power.
-    pub file_system: Option<FileSystem>,
 }
 
 /// What to run.
@@ -191,13 +172,6 @@ const IMPATIENT: [&str; 4] = [
     "log.cleaner.backoff.ms=500",
     "log.flush.offset.checkpoint.interval.ms=1500",
 ];
-
-/// Where the library that sets clocks lies, if it is installed (Debian's `libfaketime`).
-fn clock_library() -> Option<PathBuf> {
-    let folders = ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime"];
-    let files = folders.iter().map(|folder| Path::new(folder).join("libfaketime.so.1"));
-    files.into_iter().find(|file| file.exists())
-}
 
 /// Runs all of it. `progress` hears of each step, for people. When `stop` begins, the faults and the load end
 /// early, and what there is is judged. Also returns [`check::rare_states`].

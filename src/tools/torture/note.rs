@@ -4,7 +4,6 @@
 
 use super::check::NOTE;
 use super::history::{Action, Op};
-use super::site::State;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,6 +27,18 @@ pub(super) enum Note {
         controller: Option<i32>,
         leaders: Vec<i32>,
     },
+}
+
+/// Whether a process runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    /// It runs.
+    Up,
+    /// It is stopped in the middle of whatever it did.
+    Paused,
+    /// We ended it.
+    Down,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

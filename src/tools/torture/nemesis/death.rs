@@ -2,7 +2,8 @@
 
 use super::{FaultKind, Nemesis, SYNC_MAX};
 use crate::check::UNHEALTHY;
-use crate::site::{Error, State};
+use crate::note::State;
+use crate::site::Error;
 use crate::workload::REPLICAS;
 use purlin_admin_api::rebalance::Order;
 use purlin_base::types::NodeId;

@@ -2,7 +2,8 @@
 
 use super::{Nemesis, SYNC_MAX};
 use crate::check::{HEALTH, HealthSample, REACHED};
-use crate::site::{Error, State};
+use crate::note::State;
+use crate::site::Error;
 use crate::workload::patiently;
 use std::collections::BTreeSet;
 use std::fs::{self, File};

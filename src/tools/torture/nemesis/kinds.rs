@@ -1,7 +1,9 @@
 //! The faults, and what each takes.
 
 use super::Who;
-use crate::{FileSystem, Own, clock_library, network};
+use crate::disk::FileSystem;
+use crate::network;
+use crate::site::{Own, clock_library};
 use std::path::Path;
 
 /// Something that goes wrong.

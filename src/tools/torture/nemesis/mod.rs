@@ -31,19 +31,23 @@ pub use kinds::FaultKind;
 pub use scenario::Scenario;
 pub use targets::Who;
 
+use super::chance::take;
 use super::check::{ALL, DOWN, UNSYNCED};
+use super::child::Running;
 use super::disk::{Cut, Fault as DiskFault, On};
+use super::note::State;
 use super::routine::{Operator, Routine};
-use super::site::{Error, Node, Site, State};
+use super::site::{Error, Node, Site};
+use super::workload::recorder::Recorder;
 use super::workload::state::Tools;
-use super::workload::{self, Recorder, World};
+use super::workload::{self, World};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::Move;
 use purlin_client_core::cluster::PartitionInfo;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -99,23 +103,6 @@ pub(super) struct Plan {
     pub(super) interval: Duration,
     /// Ends it early.
     pub(super) stop: Shutdown,
-}
-
-/// A command that is killed when its caller gives up or is cancelled.
-#[derive(Debug)]
-pub(super) struct Running(pub(super) Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Removes a random element from a list that is not empty.
-pub(super) fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
-    from.swap_remove(usize::try_from(chance.below(from.len() as u64)).unwrap_or_default())
 }
 
 /// The index of the node whose storage, clock and settings go wrong in composed faults.

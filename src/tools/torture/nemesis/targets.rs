@@ -1,7 +1,7 @@
 //! Who is hit.
 
 use super::{FaultKind, Nemesis};
-use crate::site::State;
+use crate::note::State;
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::NodeId;
 

@@ -6,7 +6,7 @@ use super::SHORT_RUN_S;
 use super::timeline::{Ack, Injected, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
 use crate::check::CheckResults;
-use crate::site::State;
+use crate::note::State;
 use purlin_base::ordered::SortDyn as _;
 
 const WIDTH: f64 = 1_088.0;

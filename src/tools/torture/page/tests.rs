@@ -4,8 +4,7 @@ use super::timeline::targets;
 use super::*;
 use crate::check::{ALL, Bounds, CAVEAT, DOWN, NOTE};
 use crate::history::{Action, Fault, Key, Kind, Process, Step};
-use crate::note::Note;
-use crate::site::State;
+use crate::note::{Note, State};
 
 #[derive(Default)]
 struct History(Vec<Op>);

@@ -3,8 +3,7 @@
 use super::words::{leading_numbers, numbers_after};
 use crate::check::{ALL, Starvation, is_done};
 use crate::history::{Action, Fault, Kind, Op, Process, Step};
-use crate::note::{Note, Setup};
-use crate::site::State;
+use crate::note::{Note, Setup, State};
 use std::collections::BTreeMap;
 
 /// A run has up to ten nodes. Of a larger `--cluster`, the first that lead are shown.

@@ -1,7 +1,7 @@
 //! The operator's chores, each done as the manual describes it.
 
 use super::{Halt, Operator, Service};
-use crate::nemesis::take;
+use crate::chance::take;
 use crate::site::Node;
 use crate::workload::applications::Applications;
 use clap::ValueEnum;

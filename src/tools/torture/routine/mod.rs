@@ -15,10 +15,10 @@ mod watch;
 
 pub use chores::Chore;
 
+use super::chance::take;
 use super::check::routine::{Event, REBALANCE_MAX, is_all_served, is_all_written};
 use super::check::{DOWN, NOT_STOPPED};
 use super::history::{Key, Op};
-use super::nemesis::take;
 use super::site::{Error, Site};
 use super::workload::applications::{Applications, leader_acks_keys};
 use super::workload::state::Tools;

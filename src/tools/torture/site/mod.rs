@@ -9,23 +9,27 @@
 
 mod bucket;
 mod links;
+mod own;
 mod process;
 mod proxy;
 mod secure;
 
 pub(super) use bucket::access_key;
 pub(super) use links::Links;
-pub(super) use process::{Node, State};
+pub use own::Own;
+pub(super) use own::clock_library;
+pub(super) use process::Node;
 pub use proxy::ProxyKind;
 pub(super) use secure::Secrets;
 
 use super::check::NOT_STOPPED;
 use super::disk::{Cut, FileSystem, PowerDisk};
 use super::network::{self, Network};
+use super::note::State;
 use super::relay::Relays;
+use super::results::{FOLDERS, HEALTH_FILE};
 use super::s3;
-use super::workload::Recorder;
-use super::workload::state::FOLDERS;
+use super::workload::recorder::Recorder;
 use proxy::Proxy;
 use std::fs;
 use std::io;
@@ -249,7 +253,7 @@ impl Site {
 
     /// Where the latest health report goes.
     pub(super) fn health_file(&self) -> PathBuf {
-        self.plan.folder.join(super::HEALTH_FILE)
+        self.plan.folder.join(HEALTH_FILE)
     }
 
     /// The node with that place.

@@ -3,8 +3,8 @@
 use super::{Error, Links, Plan};
 use crate::check::NOT_READY;
 use crate::network::{self, Network};
-use crate::note::Note;
-use crate::workload::Recorder;
+use crate::note::{Note, State};
+use crate::workload::recorder::Recorder;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
@@ -24,18 +24,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Bytes of a node's log that an error shows.
 const LOG_SHOWN: usize = 2_000;
-
-/// Whether a process runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum State {
-    /// It runs.
-    Up,
-    /// It is stopped in the middle of whatever it did.
-    Paused,
-    /// We ended it.
-    Down,
-}
 
 /// A node of the cluster under test.
 #[derive(Debug)]

@@ -43,7 +43,7 @@ pub(super) mod pairs;
 mod pipelined;
 mod probe;
 mod queue;
-mod recorder;
+pub(super) mod recorder;
 pub(super) mod share;
 pub(super) mod state;
 pub(super) mod tier;
@@ -55,7 +55,6 @@ mod zombie;
 pub(super) use end::{last_values, read_all, write_all};
 pub(super) use metadata::query_settled;
 pub(super) use probe::{probe, unwritable};
-pub(super) use recorder::Recorder;
 
 use super::check::routine::{Event, ROUTINE};
 use super::history::{Key, Process, Value};
@@ -70,6 +69,7 @@ use purlin_client_core::admin::NewTopic;
 use purlin_client_core::{
     Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security,
 };
+use recorder::Recorder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

@@ -8,8 +8,8 @@
 
 use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
 use super::{CLIENT_TIMEOUT_MS, REST, World};
+use crate::chance::take;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
-use crate::nemesis::take;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
 use purlin_base::protocol::ErrorCode;

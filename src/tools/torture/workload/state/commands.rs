@@ -1,6 +1,7 @@
 //! Runs `purlin` commands, and the single node that backups are restored into.
 
-use crate::nemesis::Running;
+use crate::child::Running;
+use crate::results::{BACKUP, WORK};
 use crate::{network, s3};
 use purlin_base::development::bug_variables;
 use purlin_base::types::NodeId;
@@ -11,12 +12,6 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-const BACKUP: &str = "backup";
-const WORK: &str = "restored";
-
-/// The workload's directories among the results.
-pub(crate) const FOLDERS: [&str; 2] = [BACKUP, WORK];
 
 /// How long a command, or the start of a node, may take.
 const COMMAND_MAX: Duration = Duration::from_secs(120);

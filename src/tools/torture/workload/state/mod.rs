@@ -16,7 +16,7 @@ mod swarm;
 mod tiers;
 mod writers;
 
-pub(crate) use commands::{FOLDERS, Tools};
+pub(crate) use commands::Tools;
 pub(crate) use swarm::Swarm;
 
 use super::{REST, World};

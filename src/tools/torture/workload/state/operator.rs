@@ -2,8 +2,8 @@
 
 use super::readers::bounds;
 use super::{PARTITIONS, Role, Run, Topic};
+use crate::chance::take;
 use crate::check::{AUDIT_ALARM, Event, UNHEALTHY};
-use crate::nemesis::take;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;

@@ -9,7 +9,7 @@ use super::readers::bounds;
 use super::scan::Replica;
 use super::{PARTITIONS, Run};
 use crate::check::{BAD_MIRROR, Event, Reading, Source};
-use crate::nemesis::Running;
+use crate::child::Running;
 use crate::workload::patiently;
 use purlin_client_core::{Address, Admin, Cluster, Error};
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@ use super::super::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Lea
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{PARTITIONS, Role, Run, Topic};
+use crate::chance::take;
 use crate::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
-use crate::nemesis::take;
 use purlin_base::env::rng::Seeded;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::{Cluster, Error};

@@ -1,0 +1,11 @@
+//! Keeps credentials out of the errors that a store returns.
+
+/// Characters of a store's error that are shown.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// One short line without the secrets.
+pub(crate) fn redacted(text: String, secrets: &[String]) -> String {
+    let text = secrets.iter().fold(text, |text, secret| text.replace(secret, "[redacted]"));
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").chars().take(ERROR_CHARS_MAX).collect()
+}

@@ -1,0 +1,15 @@
+//! Child processes that do not outlive their caller.
+
+use std::process::Child;
+
+/// A command that is killed when its caller gives up or is cancelled.
+#[derive(Debug)]
+pub(super) struct Running(pub(super) Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,18 @@
+//! The names of what a run leaves in its folder of results.
+
+/// The file that says how to repeat a run, and its first line, which tells a folder of results from others.
+pub(crate) const MARK: &str = "run.txt";
+pub(crate) const MARK_LINE: &str = "results of purlin torture; the next run here removes them";
+
+/// What a run leaves beside what its nodes do.
+pub(crate) const RESULTS: [&str; 5] = [MARK, HISTORY, EDN, PAGE, HEALTH_FILE];
+pub(crate) const HEALTH_FILE: &str = "health.json";
+pub(crate) const HISTORY: &str = "history.jsonl";
+pub(crate) const EDN: &str = "history.edn";
+pub(crate) const PAGE: &str = "report.html";
+
+pub(crate) const BACKUP: &str = "backup";
+pub(crate) const WORK: &str = "restored";
+
+/// The directories of the workload `state`.
+pub(crate) const FOLDERS: [&str; 2] = [BACKUP, WORK];

@@ -1,0 +1,26 @@
+//! What a cluster that a run starts is made of, and what the machine offers it.
+
+use crate::disk::FileSystem;
+use std::path::{Path, PathBuf};
+
+/// A cluster that a run starts.
+#[derive(Debug, Clone)]
+pub struct Own {
+    /// How many nodes.
+    pub nodes: usize,
+    /// Broker settings, as `KEY=VALUE`.
+    pub settings: Vec<String>,
+    /// A known bug that every node has, to see that it is found.
+    pub mutant: Option<String>,
+    /// Whether this process is in namespaces of its own.
+    pub is_apart: bool,
+    /// What lies between a node and its disk that loses power.
+    pub file_system: Option<FileSystem>,
+}
+
+/// Where the library that sets clocks lies, if it is installed (Debian's `libfaketime`).
+pub(crate) fn clock_library() -> Option<PathBuf> {
+    let folders = ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime"];
+    let files = folders.iter().map(|folder| Path::new(folder).join("libfaketime.so.1"));
+    files.into_iter().find(|file| file.exists())
+}
