@@ -2,12 +2,10 @@
 
 mod auth;
 mod can_stop;
-mod guard;
+pub(super) mod guard;
 mod responses;
 
-pub(super) use guard::Guard;
-
-use super::health::{self, Conditions};
+use super::health;
 use super::metrics;
 use super::running::Services;
 use crate::limits::trust::ADMIN_SILENCE_MS_MAX;
@@ -16,6 +14,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use guard::Guard;
 use purlin_admin_api::findings::{DISK_FULL, FENCED, NO_CONTROLLER, READ_ONLY};
 use purlin_admin_api::health::{Finding, Impact, is_ready};
 use purlin_base::env::descriptors::Shares;
@@ -27,7 +26,6 @@ use purlin_http_server::Limits;
 use purlin_metadata::state::succession;
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -40,42 +38,6 @@ const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// How long the data runtime may take to run an empty task before the node counts as stuck.
 const LIVELINESS_MAX: Duration = Duration::from_secs(5);
-
-/// Where a node is in its life.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(super) enum Phase {
-    Starting = 0,
-    Ready = 1,
-    Stopping = 2,
-}
-
-/// What probes look at, besides the services' own findings.
-#[derive(Debug)]
-pub(super) struct Vitals {
-    phase: AtomicU8,
-    pub(super) started: Instant,
-    pub(super) conditions: Conditions,
-}
-
-impl Vitals {
-    pub(super) fn new(started: Instant) -> Self {
-        let phase = AtomicU8::new(Phase::Starting as u8);
-        Self { phase, started, conditions: Conditions::default() }
-    }
-
-    pub(super) fn enter(&self, phase: Phase) {
-        self.phase.store(phase as u8, Ordering::Relaxed);
-    }
-
-    pub(super) fn is_starting(&self) -> bool {
-        self.phase.load(Ordering::Relaxed) == Phase::Starting as u8
-    }
-
-    pub(super) fn is_serving(&self) -> bool {
-        self.phase.load(Ordering::Relaxed) == Phase::Ready as u8
-    }
-}
 
 /// The state of the admin port, which responds before the rest of the node exists.
 #[derive(Debug)]

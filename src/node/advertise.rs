@@ -1,12 +1,12 @@
 //! What clients are told to connect to, and whether that works from here.
 
 use super::Error;
-use super::running::Services;
 use purlin_admin_api::findings::ADDRESS_SHARED;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::platform;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
+use purlin_broker::handles::Handles;
 use purlin_metadata::state::Endpoint;
 use purlin_metadata::state::configs::advertised::endpoints;
 use purlin_settings::broker::ADVERTISED_PROXY_ENABLE;
@@ -138,10 +138,10 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
 
 /// Reports this node's addresses that another live node advertises too. A node that is down does
 /// not count, because its replacement may take over its address.
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let image = services.metadata.image();
-    let node = services.broker.node_id();
-    let statics = services.reconciler.statics();
+pub(super) fn findings(handles: &Handles) -> Vec<Finding> {
+    let image = handles.metadata.image();
+    let node = handles.node;
+    let statics = handles.statics();
     let has_proxy = ADVERTISED_PROXY_ENABLE.get(&image.config_layers(None, node, &statics));
     let Some(own) = image.broker(node).filter(|own| !own.fenced && !has_proxy) else {
         return Vec::new();

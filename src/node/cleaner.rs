@@ -4,7 +4,8 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
-use super::running::Services;
+use super::audit::Auditor;
+use super::vitals::Vitals;
 use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
@@ -64,21 +65,30 @@ impl Settings {
     }
 }
 
-pub(super) fn keys_bytes_max(services: &Services) -> usize {
-    Settings::look_up(&services.reconciler, &services.metadata).keys_bytes_max
+/// The handles that compaction works with.
+#[derive(Debug)]
+pub(super) struct Cleaner {
+    pub(super) reconciler: Arc<Reconciler>,
+    pub(super) metadata: purlin_metadata::Handle,
+    pub(super) auditor: Arc<Auditor>,
+    pub(super) vitals: Arc<Vitals>,
+}
+
+pub(super) fn keys_bytes_max(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> usize {
+    Settings::look_up(reconciler, metadata).keys_bytes_max
 }
 
 /// Compacts whatever is due, until the shutdown.
-pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
-    let conditions = &services.vitals.conditions;
+pub(super) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
+    let reconciler = &cleaner.reconciler;
+    let metadata = &cleaner.metadata;
+    let conditions = &cleaner.vitals.conditions;
     let mut unfinished = Vec::new();
     let mut last_scan = Instant::now();
     let mut usable_before = 0;
     loop {
         let backoff = Settings::look_up(reconciler, metadata).backoff;
-        if !super::maintenance::sleep(backoff.min(RETRY), &mut shutdown).await {
+        if !super::tasks::sleep(backoff.min(RETRY), &mut shutdown).await {
             return;
         }
         let usable = conditions.usable_bytes();
@@ -90,9 +100,9 @@ pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
         }
         usable_before = usable_before.max(usable);
         if !unfinished.is_empty() {
-            let services = Arc::clone(&services);
+            let cleaner = Arc::clone(&cleaner);
             let stopping = shutdown.clone();
-            let turn = move || take_turn(&services, unfinished, &stopping);
+            let turn = move || take_turn(&cleaner, unfinished, &stopping);
             unfinished = spawn::blocking("cleaner", turn).await.unwrap_or_default();
         }
     }
@@ -101,12 +111,12 @@ pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
 /// Gives each of these logs one round if it is due, so that a busy one starves no other. Returns
 /// those to look at again soon.
 fn take_turn(
-    services: &Services,
+    cleaner: &Cleaner,
     partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
 ) -> Vec<Arc<Partition>> {
-    let Services { reconciler, auditor, .. } = services;
-    let metadata = &services.metadata;
+    let Cleaner { reconciler, auditor, .. } = cleaner;
+    let metadata = &cleaner.metadata;
     let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
     let mut due = Vec::new();
     let mut unfinished = Vec::new();
@@ -142,7 +152,7 @@ fn take_turn(
         let compacted = auditor
             .sessions
             .begin_compaction(partition_id, wait_ms)
-            .map(|_turn| compact(services, &partition, stopping));
+            .map(|_turn| compact(cleaner, &partition, stopping));
         compacted_any |= compacted == Some(true);
         unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
@@ -154,9 +164,9 @@ fn take_turn(
 }
 
 /// One round. Returns whether it was done.
-fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> bool {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
+fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> bool {
+    let reconciler = &cleaner.reconciler;
+    let metadata = &cleaner.metadata;
     let counts = &reconciler.controller_requests.counts;
     let settings = Settings::look_up(reconciler, metadata);
     let began = Instant::now();

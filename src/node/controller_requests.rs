@@ -289,7 +289,7 @@ async fn propose_batches(
             let fate = propose(&broker.metadata, command).await;
             again |= !controller_requests.completed(request, fate, table, &before);
         }
-        if again && !super::maintenance::sleep(PAUSE, &mut shutdown).await {
+        if again && !super::tasks::sleep(PAUSE, &mut shutdown).await {
             return;
         }
     }

@@ -1,7 +1,7 @@
 //! Publishes this node's defaults for retention, cleanup and expiry, and the condition of its storage.
 
 use super::reconcile::{Fetchers, Reconciler};
-use super::running::Services;
+use super::vitals::Vitals;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_metadata::limits::CONTROL_RETRY_MS;
@@ -34,14 +34,16 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata:
 }
 
 /// Publishes again after a reload, until the shutdown.
-pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
+pub(super) async fn maintain(
+    reconciler: Arc<Reconciler>,
+    metadata: purlin_metadata::Handle,
+    vitals: Arc<Vitals>,
+    mut shutdown: Shutdown,
+) {
     let publishing = async {
         loop {
             let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);
-            let condition =
-                failed.or(services.vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
+            let condition = failed.or(vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
             if let Some(command) =
                 Condition::publication(metadata.image().state(), reconciler.node, condition)
                 && let Err(error) = metadata.propose(command).await
@@ -49,7 +51,7 @@ pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
                 purlin_base::debug!(%error, "cannot publish the condition of the storage; retrying");
             }
             pulse::sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
-            publish(reconciler, metadata).await;
+            publish(&reconciler, &metadata).await;
         }
     };
     tokio::select! {

@@ -8,11 +8,10 @@
 //! Must never: take silence for an answer, or touch the data directory.
 
 use super::Error;
-use super::admin::{self, Guard, Probes};
-use super::join::{PAUSE, other_protocol};
-use super::start::listen;
-use super::throwaway::Ports;
-use crate::limits::FOUNDING_RESPONSE_MS_MAX;
+use super::admin::guard::Guard;
+use super::admin::{self, Probes};
+use super::join::{PAUSE, other_protocol, query_affiliation};
+use super::ports::{Ports, listen};
 use futures::future::{join, join_all};
 use purlin_base::env::{rng, shutdown};
 use purlin_base::types::IncarnationId;
@@ -82,14 +81,6 @@ pub(super) async fn await_majority(
     }
 }
 
-/// Whether one of these seeds waits to found a cluster, for which it may need the answer of `own`.
-pub(super) async fn is_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
-    let responses = join_all(seeds.iter().map(|seed| query(own, seed))).await;
-    responses
-        .iter()
-        .any(|response| matches!(response, Ok(Affiliation::None(other)) if other.would_found))
-}
-
 /// A seed that has no cluster, or why it has not answered.
 type SeedResponse = Result<Newcomer, String>;
 
@@ -107,17 +98,8 @@ fn remind(seeds: &[HostPort], responses: &[SeedResponse]) {
     );
 }
 
-async fn query(own: Newcomer, seed: &HostPort) -> Result<Affiliation, purlin_rpc::Error> {
-    let address = seed.to_string();
-    let timeout = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
-    let response = tokio::time::timeout(timeout, own.query(&address)).await;
-    response.unwrap_or_else(|_| {
-        Err(purlin_rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
-    })
-}
-
 async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedResponse>, Error> {
-    let responses = join_all(config.seeds.iter().map(|seed| query(own, seed))).await;
+    let responses = join_all(config.seeds.iter().map(|seed| query_affiliation(own, seed))).await;
     let classify = |(seed, response): (&HostPort, _)| match response {
         Ok(Affiliation::None(other)) => Ok(Ok(other)),
         Ok(Affiliation::Member(cluster_id)) => Err(Error::ClusterExists {

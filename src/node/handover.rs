@@ -1,7 +1,9 @@
 //! A node's part in planned changes of leader: responds to the controller, and carries out the steps
 //! of its own [`StopSequence`].
 
-use super::running::Services;
+use super::broker::Broker;
+use super::outage::QuorumMonitor;
+use super::reconcile::Reconciler;
 use crate::limits::STOP_MS_MAX;
 use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
@@ -89,20 +91,25 @@ impl Backlogs {
 }
 
 /// Leaves every acknowledged record with the replicas that lead next, and lets them take over.
-pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
+pub(super) async fn leave(
+    broker: &Broker,
+    reconciler: &Arc<Reconciler>,
+    quorum: &QuorumMonitor,
+    upload: &watch::Sender<Upload>,
+) {
     let began = Instant::now();
-    let mut sequence = stop_sequence(services.broker.node_id(), 0);
-    let mut backlogs = Backlogs::of(&services.reconciler.table);
+    let mut sequence = stop_sequence(broker.node_id(), 0);
+    let mut backlogs = Backlogs::of(&reconciler.table);
     let mut is_slow = false;
     loop {
-        let image = services.metadata.image();
-        let voters = services.metadata.status().voters;
-        let status = services.broker.status().borrow().clone();
+        let image = broker.metadata.image();
+        let voters = broker.metadata.status().voters;
+        let status = broker.status().borrow().clone();
         let facts = StopFacts {
             state: image.state(),
             voters: &voters,
             backlogs: &backlogs.poll(),
-            has_quorum: !services.is_without_quorum() && status.gone.is_none(),
+            has_quorum: !quorum.is_without_quorum() && status.gone.is_none(),
             may_stop: status.may_stop,
             has_saved: *upload.borrow() == Upload::Over,
         };
@@ -110,12 +117,12 @@ pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
             StopStep::Wait => {}
             StopStep::PassOn(transfers) => {
                 warn_of_losses(&facts, began);
-                services.metadata.pass_on(transfers).await;
+                broker.metadata.pass_on(transfers).await;
             }
             StopStep::Save => release(upload),
             StopStep::RequestStop => {
                 warn_of_losses(&facts, began);
-                services.broker.request_stop();
+                broker.request_stop();
             }
             StopStep::Collect(collection) => {
                 if !status.may_stop && facts.has_quorum {
@@ -123,12 +130,12 @@ pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
                         "the controller did not take over what this node leads in {LEAVE_MS_MAX} ms"
                     );
                 }
-                return services.metadata.collect_last_records(collection).await;
+                return broker.metadata.collect_last_records(collection).await;
             }
         }
         if !is_slow && began.elapsed() >= SLOW {
             is_slow = true;
-            record_promised(services, facts.backlogs).await;
+            record_promised(reconciler, facts.backlogs).await;
         }
         sleep(if is_slow { 20 * POLL } else { POLL }).await;
     }
@@ -144,11 +151,11 @@ pub(super) fn release(upload: &watch::Sender<Upload>) {
 }
 
 /// Runs early, because a supervisor may kill the process before the followers have caught up.
-async fn record_promised(services: &Services, backlogs: &[Backlog]) {
+async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {
         purlin_base::info!(partitions, "waiting up to {STOP_MS_MAX} ms for followers to catch up");
-        let reconciler = Arc::clone(&services.reconciler);
+        let reconciler = Arc::clone(reconciler);
         let record = spawn::blocking("promised offsets", move || reconciler.record_promised());
         let _ = timeout(SLOW, record).await;
     }
@@ -171,14 +178,18 @@ fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
 
 /// Stays a moment for connected producers, whose next write is then told the new leader. One that
 /// finds the connection closed must ask for metadata, which franz-go does only once in 5 s.
-pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSockets) {
+pub(super) async fn redirect_producers(
+    broker: &Broker,
+    quorum: &QuorumMonitor,
+    sockets: &ClientSockets,
+) {
     let is_useful = || {
-        let image = services.metadata.image();
-        let own = services.broker.node_id();
+        let image = broker.metadata.image();
+        let own = broker.node_id();
         let is_successor = |id| id != own && image.state().is_active(id);
-        sockets.has_producers() && image.brokers().any(|broker| is_successor(broker.id))
+        sockets.has_producers() && image.brokers().any(|other| is_successor(other.id))
     };
-    if !services.broker.status().borrow().may_stop || !is_useful() {
+    if !broker.status().borrow().may_stop || !is_useful() {
         return;
     }
     purlin_base::info!("directing producers to the new leaders");
@@ -189,6 +200,6 @@ pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSock
     };
     tokio::select! {
         _ = timeout(REDIRECT_MAX, useless) => {}
-        () = services.quorum_lost() => {}
+        () = quorum.quorum_lost() => {}
     }
 }

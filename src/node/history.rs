@@ -3,9 +3,10 @@
 //! A leader proposes, the metadata quorum commits, and every replica adopts (decision 050). The
 //! synchronous steps are shared with the simulation.
 
+use super::catalog::CatalogService;
 use super::reconcile::Reconciler;
-use super::running::Services;
 use super::saving::{SavedEnds, retention_limits};
+use super::vitals::Vitals;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::types::bounds::LogBounds;
@@ -21,22 +22,26 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Applies retention at each interval, until the shutdown.
-pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdown) {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
-    let interval = Duration::from_millis(services.config.retention_check_interval_ms());
-    while super::maintenance::sleep(interval, &mut shutdown).await {
-        let is_disk_full = services.vitals.conditions.is_disk_full();
+pub(super) async fn run_retention(
+    reconciler: Arc<Reconciler>,
+    metadata: purlin_metadata::Handle,
+    catalog: Arc<CatalogService>,
+    vitals: Arc<Vitals>,
+    mut shutdown: Shutdown,
+) {
+    let interval = Duration::from_millis(reconciler.config.retention_check_interval_ms());
+    while super::tasks::sleep(interval, &mut shutdown).await {
+        let is_disk_full = vitals.conditions.is_disk_full();
         let saved = tokio::select! {
             () = shutdown.wait() => return,
-            saved = retention_limits(&services.catalog, is_disk_full) => saved,
+            saved = retention_limits(&catalog, is_disk_full) => saved,
         };
-        let node = Arc::clone(reconciler);
+        let node = Arc::clone(&reconciler);
         let handle = metadata.clone();
         let decide =
             move || retain(&node, &handle.image(), !handle.may_be_fenced(), saved.as_ref());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
-        if commit(metadata, commands, &mut shutdown).await {
+        if commit(&metadata, commands, &mut shutdown).await {
             let partitions = Arc::clone(&reconciler.table);
             let image = metadata.image();
             spawn::blocking("retention", move || adopt(&partitions, &image)).await;

@@ -2,15 +2,15 @@
 //!
 //! Every node runs this, since any node's port may write to its partitions.
 
-use super::maintenance::sleep;
-use super::running::Services;
+use super::producers::{fair_limit, producer_bytes};
+use super::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::memory::Pool;
 use purlin_broker::handles::Handles;
 use purlin_settings::broker::HTTP_IDEMPOTENCY_MS;
-use purlin_storage::Keys;
+use purlin_storage::{Keys, Shared};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,14 +44,20 @@ impl State {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(super) async fn watch(
+    node: Arc<Handles>,
+    logs: Arc<Shared>,
+    keys: Arc<State>,
+    mut shutdown: Shutdown,
+) {
     let mut has_limit = false;
     while sleep(INTERVAL, &mut shutdown).await {
-        let has_keys =
-            !services.reconciler.shared.key_index().is_empty() || services.memory.keys.bytes() > 0;
+        let has_keys = !logs.key_index().is_empty() || keys.bytes() > 0;
         if has_keys || !has_limit {
-            let services = Arc::clone(&services);
-            spawn::blocking("idempotency keys", move || sweep(&services)).await;
+            let node = Arc::clone(&node);
+            let logs = Arc::clone(&logs);
+            let keys = Arc::clone(&keys);
+            spawn::blocking("idempotency keys", move || sweep(&node, &logs, &keys)).await;
             has_limit = true;
         }
     }
@@ -62,9 +68,8 @@ pub(super) fn lifetime_ms(node: &Handles) -> i64 {
     image.in_force(None, node.node, &node.statics(), |all| HTTP_IDEMPOTENCY_MS.get(all))
 }
 
-fn sweep(services: &Services) {
-    let node = &services.reconciler;
-    let lifetime_ms = lifetime_ms(services);
+fn sweep(node: &Handles, logs: &Shared, keys: &State) {
+    let lifetime_ms = lifetime_ms(node);
     let partitions = node.table.all();
     let mut usage = Usage::default();
     let mut counts = Vec::with_capacity(partitions.len());
@@ -74,11 +79,10 @@ fn sweep(services: &Services) {
         counts.push(count);
     }
     let total = counts.iter().sum::<usize>();
-    usage.bytes = total * Keys::BYTES_EACH + node.shared.key_index().bytes();
+    usage.bytes = total * Keys::BYTES_EACH + logs.key_index().bytes();
     let budget = node.config.memory_budget();
     // Keys are producers, and may use what Kafka's producers leave of their pool.
-    let spare =
-        budget.share(Pool::PRODUCERS).saturating_sub(super::memory::producer_bytes(services));
+    let spare = budget.share(Pool::PRODUCERS).saturating_sub(producer_bytes(&node.table));
     let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
     // The index takes less for each key if requests write to many partitions.
     let allowed = match total {
@@ -88,7 +92,7 @@ fn sweep(services: &Services) {
     // While some memory is free, the largest table may take all of it.
     let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(total);
     let each = usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
-    let limit = super::memory::fair_limit(counts, allowed).min(largest).min(each);
-    node.shared.limit_keys(limit.max(KEYS_MIN));
-    *services.memory.keys.0.lock() = usage;
+    let limit = fair_limit(counts, allowed).min(largest).min(each);
+    logs.limit_keys(limit.max(KEYS_MIN));
+    *keys.0.lock() = usage;
 }

@@ -1,13 +1,15 @@
 //! Asking a cluster to be let in.
 
+use super::Error;
 use super::data_dir::DataDir;
 use super::migration::Guest;
-use super::{Error, founding};
+use crate::limits::FOUNDING_RESPONSE_MS_MAX;
+use futures::future::join_all;
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_metadata::state::RefusalKind;
 use purlin_metadata::{Admission, Admitted};
-use purlin_rpc::Newcomer;
 use purlin_rpc::limits::JOIN_MS_MAX;
+use purlin_rpc::{Affiliation, Newcomer};
 use purlin_security::trust::Trust;
 use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
@@ -48,8 +50,7 @@ impl Candidate<'_> {
             loop {
                 match attempt().await {
                     Err(error @ Error::NoSeedResponds { .. }) => {
-                        if !self.is_patient && !founding::is_under_way(self.own, &self.seeds).await
-                        {
+                        if !self.is_patient && !is_founding_under_way(self.own, &self.seeds).await {
                             return Err(error);
                         }
                         purlin_base::warn!(%error, "trying again");
@@ -237,4 +238,25 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
         }
         Err(error) => JoinAttempt::NotNow(error.to_string()),
     }
+}
+
+/// Whether one of these seeds waits to found a cluster, for which it may need the answer of `own`.
+async fn is_founding_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
+    let responses = join_all(seeds.iter().map(|seed| query_affiliation(own, seed))).await;
+    responses
+        .iter()
+        .any(|response| matches!(response, Ok(Affiliation::None(other)) if other.would_found))
+}
+
+/// Asks a seed whether it belongs to a cluster.
+pub(super) async fn query_affiliation(
+    own: Newcomer,
+    seed: &HostPort,
+) -> Result<Affiliation, purlin_rpc::Error> {
+    let address = seed.to_string();
+    let timeout = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
+    let response = tokio::time::timeout(timeout, own.query(&address)).await;
+    response.unwrap_or_else(|_| {
+        Err(purlin_rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
+    })
 }

@@ -1,12 +1,25 @@
-//! A process of the cluster: start, lifecycle, reconciliation, admin port.
+//! Assembles the other crates into one running node.
 //!
-//! Floor 6. The one place that joins the rooms: metadata decides which partitions this node
-//! holds, `reconcile` makes them so, and the listeners serve them.
+//! The metadata decides which partitions this node holds, `replicas` makes them so, and the
+//! listeners serve them. Each folder uses only those below it in this map:
+//!
+//! | Folder | Job |
+//! |---|---|
+//! | `settings` | Loads the settings, runs a node with them, and reloads them |
+//! | `lifecycle` | Starts and stops everything below, in order. Begin with its `start.rs` |
+//! | `monitoring` | Reports health and metrics, and serves the admin port |
+//! | `endpoints` | Connects HTTP, the schema registry and other nodes' calls to the services |
+//! | `background` | Runs compaction, retention, checkpoints and other periodic work |
+//! | `replicas` | Reconciles this node's replicas with the metadata |
+//! | `secure` | Obtains and renews the node's credentials |
+//! | `membership` | Joins the cluster, registers the broker, and sends its heartbeats |
+//! | `network` | Binds the ports, and watches the links to other nodes |
+//! | `data_dir` | Owns the data directory |
 //!
 //! Invariant: the line `ready …` is printed only when clients are served, and the clean-shutdown
 //! mark is written only when every log was flushed and closed.
 //!
-//! Must never: decide about replication or metadata itself.
+//! This crate never decides about replication or metadata itself.
 
 mod admin;
 mod advertise;
@@ -50,6 +63,8 @@ mod outage;
 mod ownership;
 mod peers;
 mod pod;
+mod ports;
+mod producers;
 mod provisioning;
 mod rebalance;
 mod reconcile;
@@ -57,6 +72,7 @@ pub mod recover;
 mod registry;
 pub mod release;
 mod replenish;
+mod replica_service;
 mod running;
 pub mod saving;
 pub mod secure;
@@ -65,8 +81,10 @@ mod services;
 pub mod settings;
 pub mod simulated;
 mod start;
+mod tasks;
 pub mod throwaway;
 mod version;
+mod vitals;
 mod web_ports;
 
 pub use error::Error;
@@ -112,29 +130,4 @@ fn load_within(
 /// When the directory cannot be looked at.
 pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
     data_dir::holds_node(data_dir)
-}
-
-/// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
-/// stops cleanly, also while it still waits for its quorum. What `purlin node init` and `purlin node start` do.
-/// Calls `launched` within the control runtime, before the node waits for its quorum.
-///
-/// # Errors
-/// As [`start`] and [`RunningNode::wait`].
-fn run(
-    config: NodeConfig,
-    security: secure::Options,
-    seeding: Seeding,
-    launched: impl FnOnce(&lifecycle::Parts),
-) -> Result<(), Error> {
-    let Some((node, signals)) = start::start_unless_signalled(config, security, seeding, launched)?
-    else {
-        return Ok(());
-    };
-    purlin_base::development::warn_of_speed();
-    // Whoever waits for this line may be gone; the node serves all the same.
-    let mut stdout = std::io::stdout().lock();
-    let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());
-    let _ = std::io::Write::flush(&mut stdout);
-    drop(stdout);
-    node.wait(signals)
 }

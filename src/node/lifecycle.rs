@@ -1,13 +1,14 @@
 //! A node that runs, and how it ends.
 
 use super::Error;
-use super::admin::Phase;
 use super::broker::Broker;
 use super::data_dir::DataDir;
 use super::handover::{self, Upload};
 use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use super::running::Services;
+use super::tasks::Task;
+use super::vitals::Phase;
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use purlin_base::env::shutdown::{Shutdown, Trigger};
 use purlin_base::env::spawn;
@@ -25,14 +26,10 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// How long it keeps voting at least, for the uploads of nodes that stop with it.
 const FLUSH_LINGER_MS: u64 = 2_000;
-
-/// A background task; `None` as its result means that it panicked.
-pub(super) type Task = JoinHandle<Option<()>>;
 
 /// How long threads that wait for a disk may hold up the end of the process.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(5);
@@ -224,7 +221,7 @@ impl RunningNode {
     pub fn stop(self) -> Result<(), Error> {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
         let has_served = parts.services.vitals.is_serving();
-        let can_hand_over = has_served && !parts.services.is_without_quorum();
+        let can_hand_over = has_served && !parts.services.quorum.is_without_quorum();
         parts.services.vitals.enter(Phase::Stopping);
         // A removed node leads nothing, and would go on serving stale metadata.
         let is_member = parts.broker.status().borrow().gone.is_none();
@@ -300,8 +297,9 @@ async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant
             let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Over).await;
         }
         if may_lead {
-            handover::leave(services, &upload).await;
-            handover::redirect_producers(services, &parts.sockets).await;
+            handover::leave(&services.broker, &services.reconciler, &services.quorum, &upload)
+                .await;
+            handover::redirect_producers(&services.broker, &services.quorum, &parts.sockets).await;
         }
         handover::release(&upload);
     };
@@ -344,7 +342,7 @@ async fn await_bucket(services: &Services, deadline: Instant) -> bool {
         let url =
             image.tier_settings(services.broker.node_id(), &services.reconciler.statics()).url;
         let is_unusable = url.is_none() || status.problem.is_some() || status.fenced.is_some();
-        if is_unusable || services.is_without_quorum() || Instant::now() >= deadline {
+        if is_unusable || services.quorum.is_without_quorum() || Instant::now() >= deadline {
             purlin_base::warn!("stopping without a last upload: the bucket cannot be used");
             break;
         }
@@ -366,7 +364,7 @@ async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
     };
     tokio::select! {
         () = flushed => return,
-        () = services.quorum_lost() => {}
+        () = services.quorum.quorum_lost() => {}
         () = tokio::time::sleep_until(deadline) => {}
     }
     purlin_base::warn!("stopping before all records are in the bucket");

@@ -1,7 +1,7 @@
 //! The client listeners of a running node: binding them, and keeping certificates and keys current.
 
-use super::throwaway::Ports;
-use super::{Error, advertise, start, web_ports};
+use super::ports::{self, Ports};
+use super::{Error, advertise, web_ports};
 use crate::limits::login::CERTIFICATE_CHECK_MS;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -27,9 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
 pub(super) struct Listeners {
     kafka: Vec<Bound>,
     /// The schema registry's port, until the registry takes it.
-    pub(super) registry: Option<start::Listener>,
+    pub(super) registry: Option<ports::Listener>,
     /// The HTTP port, until it is opened.
-    pub(super) http: Option<start::Listener>,
+    pub(super) http: Option<ports::Listener>,
     web_hosts: Vec<String>,
 }
 
@@ -80,8 +80,8 @@ impl Listeners {
             if config.broker.get(LISTENERS.name).is_some() { "set listeners" } else { "kafka" };
         let mut all = Vec::new();
         for config in config.listeners()? {
-            let start::Listener { socket, address } =
-                start::listen(&config.bind, flag, ports).await?;
+            let ports::Listener { socket, address } =
+                ports::listen(&config.bind, flag, ports).await?;
             let tokens = config.security.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
             all.push(Bound {
                 socket: Some(socket),

@@ -4,7 +4,7 @@ mod integrity;
 
 use super::controller_requests::ControllerRequests;
 use super::reconcile::Reconciler;
-use super::running::Services;
+use super::tasks::sleep;
 use crate::limits;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
@@ -94,17 +94,17 @@ impl Notices for NodeNotices {
 /// Writes the checkpoint files now and then, soon after a log start moved, and after much was
 /// written, until the shutdown.
 pub(super) async fn checkpoint(
-    services: Arc<Services>,
+    reconciler: Arc<Reconciler>,
     notices: Arc<NodeNotices>,
     mut shutdown: Shutdown,
 ) {
-    let interval = Duration::from_millis(services.config.checkpoint_interval_ms());
+    let interval = Duration::from_millis(reconciler.config.checkpoint_interval_ms());
     let mut due = Instant::now() + interval;
     loop {
         tokio::select! {
             () = shutdown.wait() => return,
             () = tokio::time::sleep_until(due) => {}
-            () = flushed(purlin_storage::limits::RECOVERY_POINT_BYTES, &services.reconciler.shared) => {}
+            () = flushed(purlin_storage::limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
             () = notices.checkpoint_soon.notified() => {
                 if !sleep(CHECKPOINT_SOON, &mut shutdown).await {
                     return;
@@ -115,7 +115,7 @@ pub(super) async fn checkpoint(
         if is_due {
             due = Instant::now() + interval;
         }
-        let reconciler = Arc::clone(&services.reconciler);
+        let reconciler = Arc::clone(&reconciler);
         spawn::blocking("checkpoint", move || {
             // Topics with write.caching flush through this alone.
             if is_due {
@@ -136,11 +136,18 @@ async fn flushed(bytes: u64, logs: &Shared) {
 }
 
 /// Keeps the replicas in sync, open and intact, until the shutdown.
-pub(super) async fn keep_up(services: Arc<Services>, shutdown: Shutdown) {
+pub(super) async fn keep_up(
+    reconciler: Arc<Reconciler>,
+    metadata: purlin_metadata::Handle,
+    shutdown: Shutdown,
+) {
     let _ = tokio::join!(
-        spawn::spawn("integrity", integrity::guard(Arc::clone(&services), shutdown.clone())),
-        super::rebalance::run(&services, shutdown.clone()),
-        tick(Arc::clone(&services.reconciler), services.metadata.clone(), shutdown)
+        spawn::spawn(
+            "integrity",
+            integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone())
+        ),
+        super::rebalance::run(&reconciler, &metadata, shutdown.clone()),
+        tick(Arc::clone(&reconciler), metadata.clone(), shutdown)
     );
 }
 
@@ -163,23 +170,6 @@ async fn tick(
             let retry = move || reconciler.retry_failed(|| metadata.image());
             spawn::blocking("open partition", retry).await;
         }
-    }
-}
-
-/// Sleeps; false when the shutdown came first.
-pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
-    completes(tokio::time::sleep(span), shutdown).await
-}
-
-/// As [`sleep`], for a loop that may wake a little early to share the wake-up.
-pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
-    completes(pulse::sleep(period), shutdown).await
-}
-
-async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> bool {
-    tokio::select! {
-        () = shutdown.wait() => false,
-        () = wait => true,
     }
 }
 

@@ -4,15 +4,15 @@
 //! From then on its largest holders cannot add to it.
 
 use super::health::partitions::listing;
-use super::maintenance::sleep;
+use super::producers::{fair_limit, producer_bytes};
 use super::running::Services;
+use super::tasks::sleep;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{memory, spawn, usage};
 use purlin_base::metrics::Page;
-use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::text::printable;
 use purlin_coordinator::admission::Shortage;
@@ -44,7 +44,7 @@ const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 pub(super) struct State {
     /// The partitions that refuse new producers.
     crowded: Mutex<Vec<String>>,
-    pub(super) keys: super::idempotency::State,
+    pub(super) keys: Arc<super::idempotency::State>,
 }
 
 fn own_usage() -> usage::Usage {
@@ -99,14 +99,6 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
     }
 }
 
-pub(super) fn producer_bytes(services: &Services) -> usize {
-    let partitions = services.reconciler.table.all();
-    partitions
-        .iter()
-        .map(|partition| partition.inspect_log(|log| log.producer_state().memory()).1)
-        .sum()
-}
-
 fn coordinator_bytes(services: &Services) -> usize {
     services.coordinators.memory_bytes()
         + services.registry.get().map_or(0, |service| service.registry.memory_bytes())
@@ -120,7 +112,7 @@ fn listing_bytes(services: &Services) -> usize {
 fn limit_state(services: &Services, resident: u64) {
     let budget = services.reconciler.config.memory_budget();
     let partitions = services.reconciler.table.all();
-    if producer_bytes(services) > budget.share(Pool::PRODUCERS) {
+    if producer_bytes(&services.table) > budget.share(Pool::PRODUCERS) {
         partitions.iter().for_each(|partition| partition.holdings().pack_producers());
     }
     let (counts, bytes): (Vec<_>, Vec<_>) = partitions
@@ -148,19 +140,6 @@ fn limit_state(services: &Services, resident: u64) {
         crowded.push(format!("{} ({count})", partition.topic_partition()));
     }
     *services.memory.crowded.lock() = crowded;
-}
-
-/// The highest limit on each count that keeps their sum within `total`.
-pub(super) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
-    counts.sort_dyn();
-    for (index, count) in counts.iter().enumerate() {
-        let even = total / (counts.len() - index);
-        if *count > even {
-            return even;
-        }
-        total -= count;
-    }
-    usize::MAX
 }
 
 fn heavy_owners(services: &Services) -> Vec<(String, usize, bool)> {
@@ -197,7 +176,7 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
     let (audit_bytes, is_compacting) = services.auditor.sessions.memory();
     let state = [
         (Pool::COORDINATORS, coordinator_bytes(services)),
-        (Pool::PRODUCERS, producer_bytes(services)),
+        (Pool::PRODUCERS, producer_bytes(&services.table)),
         (Pool::AUDIT, audit_bytes),
     ];
     let derived = [services.pools.memory(), logs.shared.memory(), state]
@@ -208,7 +187,7 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
         .chain([(Pool::IDEMPOTENCY_KEYS, services.memory.keys.bytes())])
         .chain(services.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
-    let keys = super::cleaner::keys_bytes_max(services);
+    let keys = super::cleaner::keys_bytes_max(&services.reconciler, &services.metadata);
     pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));
     pools.extend(services.tiering.memory());
 
@@ -242,11 +221,5 @@ mod tests {
         let found =
             cases.map(|(resident, stored)| super::shortage(192, resident, resident - 20, stored));
         assert_eq!(found, [None, None, Short, Exhausted]);
-    }
-
-    #[test]
-    fn only_the_largest_holders_are_limited() {
-        assert_eq!(super::fair_limit(vec![500, 10, 90, 0], 100), 45);
-        assert_eq!(super::fair_limit(vec![10, 90], 100), usize::MAX);
     }
 }

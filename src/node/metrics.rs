@@ -72,7 +72,7 @@ pub(super) fn render(services: &Services, findings: &[Finding]) -> String {
     tiering(&mut out, &services.tiering.status());
     replication(&mut out, services);
     metadata(&mut out, services);
-    super::rebalance::metrics(&mut out, services);
+    super::rebalance::metrics(&mut out, &services.metadata);
     out.finish()
 }
 
@@ -456,7 +456,7 @@ fn replication(out: &mut Page, services: &Services) {
     );
     let image = services.metadata.image();
     let offline = image.topics().flat_map(|topic| topic.partitions());
-    let is_lost = |leader| services.is_without_quorum() && !services.is_alive(leader);
+    let is_lost = |leader| services.quorum.is_without_quorum() && !services.quorum.is_alive(leader);
     let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
     let led = |partition: &Partition| partition.leader == Some(services.reconciler.node);
@@ -501,7 +501,7 @@ fn metadata(out: &mut Page, services: &Services) {
     out.flag(
         "purlin_metadata_has_quorum",
         "Whether a controller responds.",
-        !services.is_without_quorum(),
+        !services.quorum.is_without_quorum(),
     );
     out.gauge("purlin_metadata_term", "Term of the metadata quorum.", status.term);
     out.gauge(
@@ -520,11 +520,11 @@ fn metadata(out: &mut Page, services: &Services) {
     out.gauge(
         "purlin_brokers_alive",
         "Brokers that are not fenced; without a quorum, those that this node reaches.",
-        image.brokers().filter(|broker| services.is_alive(broker.id)).count(),
+        image.brokers().filter(|broker| services.quorum.is_alive(broker.id)).count(),
     );
     out.flag(
         "purlin_read_only",
         "Whether this node serves reads without a quorum.",
-        services.is_read_only(),
+        services.quorum.is_read_only(),
     );
 }

@@ -1,8 +1,8 @@
 //! Detects that no controller responds, switches read-only mode, and records the high watermarks
 //! that the mode relies on after a restart.
 
-use super::reconcile::WatermarkFile;
-use super::running::Services;
+use super::broker::Broker;
+use super::reconcile::{Reconciler, WatermarkFile};
 use futures::future::join_all;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
@@ -32,9 +32,12 @@ const WATERMARKS_MS_MIN: u64 = 100;
 /// The pause between two records is at most one second, or one for every this many partitions.
 const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
 
-/// What the monitor has found.
-#[derive(Debug, Default)]
-pub(super) struct State {
+/// Knows whether this node has a quorum, and which nodes are up while it has none.
+#[derive(Debug)]
+pub(super) struct QuorumMonitor {
+    metadata: purlin_metadata::Handle,
+    broker: Arc<Broker>,
+    reconciler: Arc<Reconciler>,
     /// How long no controller has responded. Counted in checks, so that a paused process does not
     /// take its own pause for an outage.
     silent_ms: AtomicU64,
@@ -45,18 +48,30 @@ pub(super) struct State {
     pub(super) accepts_clients: watch::Sender<bool>,
 }
 
-impl Services {
+impl QuorumMonitor {
+    pub(super) fn new(broker: Arc<Broker>, reconciler: Arc<Reconciler>) -> Self {
+        Self {
+            metadata: broker.metadata.clone(),
+            broker,
+            reconciler,
+            silent_ms: AtomicU64::default(),
+            reachable: watch::Sender::default(),
+            read_only: Arc::default(),
+            accepts_clients: watch::Sender::default(),
+        }
+    }
+
     /// Whether the controller has been silent for one and a half sessions. A node counts as
     /// isolated after two, and by then read-only mode must be prepared.
     fn is_controller_silent(&self) -> bool {
         let session_ms = self.reconciler.config.session_timeout_ms();
-        self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms.saturating_add(session_ms / 2)
+        self.silent_ms.load(Ordering::Relaxed) >= session_ms.saturating_add(session_ms / 2)
     }
 
     /// Whether the controller has been silent for a few heartbeats.
     fn is_controller_late(&self) -> bool {
         let session_ms = self.reconciler.config.session_timeout_ms();
-        self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
+        self.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
     }
 
     /// Whether this node has lost its lease because others cannot connect to it. It gets responses,
@@ -80,7 +95,7 @@ impl Services {
     pub(super) fn is_read_only(&self) -> bool {
         self.is_without_quorum()
             && READS_WITHOUT_QUORUM_ENABLE.get(&self.reconciler.config)
-            && *self.outage.accepts_clients.borrow()
+            && *self.accepts_clients.borrow()
     }
 
     /// Whether most voters are up, so that the quorum is not lost.
@@ -92,7 +107,7 @@ impl Services {
     /// Whether a node is up. Without a quorum the metadata is outdated, so probes decide.
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
         if self.is_without_quorum() {
-            node == self.broker.node_id() || self.outage.reachable.borrow().contains(&node)
+            node == self.broker.node_id() || self.reachable.borrow().contains(&node)
         } else {
             self.metadata.image().is_alive(node)
         }
@@ -100,104 +115,99 @@ impl Services {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn monitor(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(super) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
     tokio::select! {
         () = shutdown.wait() => {}
-        () = measure_silence(&services) => {}
-        () = probe(&services) => {}
-        () = switch(&services) => {}
-        () = release_waiting(&services) => {}
+        () = measure_silence(&quorum) => {}
+        () = probe(&quorum) => {}
+        () = switch(&quorum) => {}
+        () = release_waiting(&quorum) => {}
     }
 }
 
-async fn measure_silence(services: &Services) {
-    let mut responses = services.broker.responses();
+async fn measure_silence(quorum: &QuorumMonitor) {
+    let mut responses = quorum.broker.responses();
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
-        let is_silent = std::mem::replace(&mut responses, services.broker.responses()) == responses;
-        if is_silent || services.is_locked_out() {
-            services.outage.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
+        let is_silent = std::mem::replace(&mut responses, quorum.broker.responses()) == responses;
+        if is_silent || quorum.is_locked_out() {
+            quorum.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
         } else {
-            services.outage.silent_ms.store(0, Ordering::Relaxed);
+            quorum.silent_ms.store(0, Ordering::Relaxed);
         }
     }
 }
 
 /// Starts before read-only mode does, so that its first responses are already informed.
-async fn probe(services: &Services) {
-    let session_ms = services.reconciler.config.session_timeout_ms();
+async fn probe(quorum: &QuorumMonitor) {
+    let session_ms = quorum.reconciler.config.session_timeout_ms();
     loop {
-        if services.outage.silent_ms.load(Ordering::Relaxed) < session_ms {
+        if quorum.silent_ms.load(Ordering::Relaxed) < session_ms {
             pulse::sleep(Duration::from_millis(CHECK_MS)).await;
             continue;
         }
-        let image = services.metadata.image();
-        let others = image.brokers().filter(|broker| broker.id != services.broker.node_id());
+        let image = quorum.metadata.image();
+        let others = image.brokers().filter(|broker| broker.id != quorum.broker.node_id());
         let probes = others.map(|broker| async {
             let is_up = matches!(
-                services.broker.peers.probe(&broker.rpc).await,
+                quorum.broker.peers.probe(&broker.rpc).await,
                 Alive::Responds(found)
                     if found.cluster_id == image.cluster_id() && found.node_id == broker.id
             );
             is_up.then_some(broker.id)
         });
         let reachable = join_all(probes).await.into_iter().flatten().collect_tree();
-        services.outage.reachable.send_replace(reachable);
+        quorum.reachable.send_replace(reachable);
         sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
     }
 }
 
-async fn switch(services: &Services) {
-    let state = &services.outage;
+async fn switch(quorum: &QuorumMonitor) {
     let mut was_lost = false;
     let mut seen_alive = BTreeSet::new();
     loop {
         pulse::sleep(Duration::from_millis(CHECK_MS)).await;
-        let is_lost = services.is_without_quorum();
+        let is_lost = quorum.is_without_quorum();
         match (std::mem::replace(&mut was_lost, is_lost), is_lost) {
             (false, true) => purlin_base::warn!("no controller responds; waiting for the quorum"),
             (true, false) => purlin_base::info!("a controller responds again"),
             _ => {}
         }
-        let image = services.metadata.image();
+        let image = quorum.metadata.image();
         // A node that is joining is fenced too, but has no clients yet.
         seen_alive.extend(image.brokers_alive().map(|broker| broker.id));
         if is_lost || image.brokers().any(|broker| broker.fenced && seen_alive.contains(&broker.id))
         {
-            services
-                .reconciler
-                .table
-                .rejected()
-                .note_outage(services.reconciler.clock.monotonic_ms());
+            quorum.reconciler.table.rejected().note_outage(quorum.reconciler.clock.monotonic_ms());
         }
-        if !READS_WITHOUT_QUORUM_ENABLE.get(&services.reconciler.config) {
+        if !READS_WITHOUT_QUORUM_ENABLE.get(&quorum.reconciler.config) {
             continue;
         }
         // A node that never registered holds nothing.
-        let has_served = image.broker(services.broker.node_id()).is_some();
+        let has_served = image.broker(quorum.broker.node_id()).is_some();
         // Only a quorum can migrate an old state, and no client may read it before that.
         let is_current = !image.state().metadata_version().needs_migration();
-        let is_due = is_lost && has_served && is_current && !*state.accepts_clients.borrow();
+        let is_due = is_lost && has_served && is_current && !*quorum.accepts_clients.borrow();
         // One whose start is failing may hold another history than the cluster.
-        let opens = is_due && services.metadata.status().failure.is_none();
+        let opens = is_due && quorum.metadata.status().failure.is_none();
         if opens {
-            let reconciler = Arc::clone(&services.reconciler);
+            let reconciler = Arc::clone(&quorum.reconciler);
             spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;
         }
-        state.read_only.set(outage(services), !is_lost && services.is_controller_late());
+        quorum.read_only.set(outage(quorum), !is_lost && quorum.is_controller_late());
         if opens {
-            state.accepts_clients.send_replace(true);
+            quorum.accepts_clients.send_replace(true);
         }
     }
 }
 
 /// Without a lease this node may have been replaced, and would not hear of it. Requests that wait
 /// for its followers would then last until their own timeout.
-async fn release_waiting(services: &Services) {
+async fn release_waiting(quorum: &QuorumMonitor) {
     loop {
         pulse::sleep(Duration::from_millis(CHECK_MS)).await;
-        if services.metadata.may_be_fenced() && services.metadata.has_caught_up() {
-            let table = Arc::clone(&services.reconciler.table);
+        if quorum.metadata.may_be_fenced() && quorum.metadata.has_caught_up() {
+            let table = Arc::clone(&quorum.reconciler.table);
             let began = Instant::now();
             let release = move || {
                 table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
@@ -209,36 +219,36 @@ async fn release_waiting(services: &Services) {
     }
 }
 
-fn outage(services: &Services) -> Option<Outage> {
-    if services.is_controller_silent() {
+fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
+    if quorum.is_controller_silent() {
         return Some(Outage::NoQuorum {
-            reachable: services.outage.reachable.borrow().clone(),
-            endpoints: services.broker.registration.endpoints.clone(),
+            reachable: quorum.reachable.borrow().clone(),
+            endpoints: quorum.broker.registration.endpoints.clone(),
         });
     }
-    let image = services.metadata.image();
-    let is_alone = image.brokers_alive().map(|broker| broker.id).eq([services.broker.node_id()]);
+    let image = quorum.metadata.image();
+    let is_alone = image.brokers_alive().map(|broker| broker.id).eq([quorum.broker.node_id()]);
     (image.state().broker_count() == 2 && is_alone).then_some(Outage::PeerDown)
 }
 
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
 /// them at once, and also writes the checkpoints, which are durable.
-pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(super) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
     let look = Duration::from_millis(WATERMARKS_MS_MIN);
     let mut file = WatermarkFile::default();
     let mut pace = Pace::default();
     let mut was_lost = false;
-    while super::maintenance::next_round(look, &mut shutdown).await {
-        let is_lost = services.is_without_quorum();
+    while super::tasks::next_round(look, &mut shutdown).await {
+        let is_lost = quorum.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
-        if !checkpoint && file.is_current(&services.reconciler) {
+        if !checkpoint && file.is_current(&quorum.reconciler) {
             pace = Pace::default();
             continue;
         }
-        if !pace.is_due(services.reconciler.table.len() as u64) && !checkpoint {
+        if !pace.is_due(quorum.reconciler.table.len() as u64) && !checkpoint {
             continue;
         }
-        let reconciler = Arc::clone(&services.reconciler);
+        let reconciler = Arc::clone(&quorum.reconciler);
         let record = move || {
             let content = file.refresh(&reconciler);
             if let Some(Err(error)) = content.map(|bytes| file.write(&reconciler, &bytes)) {

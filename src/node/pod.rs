@@ -3,7 +3,6 @@
 //! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds the
 //! directory of a removed node joins again, and one that has replaced a node removes it.
 
-use super::running::Services;
 use super::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};
 use purlin_base::env::{pulse, spawn};
@@ -33,13 +32,13 @@ impl Pod {
     }
 
     /// Runs while the node serves.
-    pub(super) async fn run(self, services: Arc<Services>) {
+    pub(super) async fn run(self, metadata: purlin_metadata::Handle) {
         let record =
             move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());
         if let Some(Err(error)) = spawn::blocking("pod", record).await {
             purlin_base::warn!(%error, "cannot record this pod in the data directory");
         }
-        remove_predecessors(&services).await;
+        remove_predecessors(&metadata).await;
     }
 
     /// Makes way for a new node if this one ended because it was removed. The pod in which it was
@@ -62,17 +61,14 @@ impl Pod {
     }
 }
 
-async fn remove_predecessors(services: &Services) {
+async fn remove_predecessors(metadata: &purlin_metadata::Handle) {
     let mut earlier = Vec::new();
     loop {
-        let status = services.metadata.status();
-        let retired =
-            succession::retired(services.metadata.image().state(), &status.voters, status.node_id);
+        let status = metadata.status();
+        let retired = succession::retired(metadata.image().state(), &status.voters, status.node_id);
         for &node_id in retired.iter().filter(|id| earlier.contains(*id)) {
-            let outcome = services
-                .metadata
-                .propose(Command::UnregisterBroker(UnregisterBroker { node_id }))
-                .await;
+            let outcome =
+                metadata.propose(Command::UnregisterBroker(UnregisterBroker { node_id })).await;
             match outcome {
                 Ok(Response::UnregisterBroker(Ok(()))) => {
                     purlin_base::info!(node = %node_id, "removed the node that this pod has replaced");

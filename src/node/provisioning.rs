@@ -1,10 +1,10 @@
 //! Gives the cluster the defaults and the topics that this node's settings ask for.
 
-use super::running::Services;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::env::{pulse, rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::TopicId;
+use purlin_broker::handles::Handles;
 use purlin_metadata::state::configs::{ConfigResource, declared};
 use purlin_metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
 use purlin_metadata::{Command, Response};
@@ -50,8 +50,8 @@ impl Provisioner {
     }
 
     /// Returns whether all is done. A topic may have to wait for further nodes.
-    pub(super) async fn attempt(&mut self, services: &Services) -> bool {
-        let outcome = self.declare(services).await.and(self.create_topics(services).await);
+    pub(super) async fn attempt(&mut self, node: &Handles) -> bool {
+        let outcome = self.declare(node).await.and(self.create_topics(node).await);
         let Err(obstacle) = outcome else { return true };
         if obstacle != self.obstacle {
             purlin_base::warn!("{obstacle}; trying again");
@@ -61,23 +61,20 @@ impl Provisioner {
     }
 
     /// Repeats the attempt until it succeeds.
-    pub(super) async fn finish(mut self, services: Arc<Services>) {
-        while !self.attempt(&services).await {
+    pub(super) async fn finish(mut self, node: Arc<Handles>) {
+        while !self.attempt(&node).await {
             pulse::sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn declare(&mut self, services: &Services) -> Result<(), String> {
+    async fn declare(&mut self, node: &Handles) -> Result<(), String> {
         let Some(declared) = &self.declared else { return Ok(()) };
         let failed = |cause: String| format!("cannot set the cluster's defaults: {cause}");
         if let Some(command) =
-            declared::change(services.metadata.image().state(), self.earlier.as_ref(), declared)
+            declared::change(node.metadata.image().state(), self.earlier.as_ref(), declared)
         {
-            let response = services
-                .metadata
-                .propose(command)
-                .await
-                .map_err(|error| failed(error.to_string()))?;
+            let response =
+                node.metadata.propose(command).await.map_err(|error| failed(error.to_string()))?;
             if let Response::AlterConfigs(results) = response {
                 results
                     .into_iter()
@@ -85,7 +82,7 @@ impl Provisioner {
             }
             purlin_base::info!(?declared, "set the cluster's defaults");
         }
-        let image = services.metadata.image();
+        let image = node.metadata.image();
         for (key, value) in declared {
             if image.state().configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(key))
                 != Some(value)
@@ -109,8 +106,8 @@ impl Provisioner {
         Ok(())
     }
 
-    async fn create_topics(&mut self, services: &Services) -> Result<(), String> {
-        let image = services.metadata.image();
+    async fn create_topics(&mut self, node: &Handles) -> Result<(), String> {
+        let image = node.metadata.image();
         self.topics.retain(|topic| image.topic_by_name(&topic.name).is_none());
         // A topic that waits for nodes must not fill the metadata log with refusals.
         let nodes = image.brokers_alive().count();
@@ -125,9 +122,9 @@ impl Provisioner {
                 partitions_default: 1,
                 replication_factor_default: -1,
                 validate_only: false,
-                now: services.reconciler.clock.now(),
+                now: node.clock.now(),
             });
-            let response = services
+            let response = node
                 .metadata
                 .propose(command)
                 .await

@@ -7,7 +7,6 @@ pub(super) use report::{findings, metrics, rack_findings};
 
 use super::handover::readiness;
 use super::reconcile::Reconciler;
-use super::running::Services;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -53,9 +52,11 @@ impl LocalNode for Local {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn run(services: &Services, mut shutdown: Shutdown) {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
+pub(super) async fn run(
+    reconciler: &Arc<Reconciler>,
+    metadata: &purlin_metadata::Handle,
+    mut shutdown: Shutdown,
+) {
     metadata.enable_rebalancing(Arc::new(Local(Arc::downgrade(reconciler))));
     let work = async {
         tokio::join!(remove_moved(reconciler, metadata), disk::report(reconciler, metadata))

@@ -1,8 +1,8 @@
 //! Connects the schema registry to this node.
 
 use super::Error;
-use super::lifecycle::Task;
 use super::listeners::Listeners;
+use super::tasks::Task;
 use super::web_ports::{REGISTRY, refresh};
 use purlin_base::env::spawn;
 use purlin_broker::handles::Handles;

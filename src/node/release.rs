@@ -7,3 +7,6 @@ pub const VERSION: &str = env!("BUILD_VERSION");
 pub(crate) fn commit() -> Option<&'static str> {
     Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty())
 }
+
+/// The only older release that can run the previous metadata version.
+pub(crate) const PREVIOUS_RELEASE: &str = "0.1.4";

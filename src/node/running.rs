@@ -1,6 +1,5 @@
-//! The services of a running node.
+//! The handles of a running node that its reports read.
 
-use super::admin::Vitals;
 use super::audit::Auditor;
 use super::broker::Broker;
 use super::catalog::CatalogService;
@@ -8,8 +7,9 @@ use super::clock::CheckedClock;
 use super::http::Gateway;
 use super::http_topics::LocalTopics;
 use super::lag::Lags;
-use super::outage;
+use super::outage::QuorumMonitor;
 use super::reconcile::Reconciler;
+use super::vitals::Vitals;
 use purlin_broker::delivery::Delivery;
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka;
@@ -18,10 +18,12 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// Everything that runs in a node. Background tasks, health and metrics share it.
+/// Health, metrics and the console report on the whole node, so they need a handle to each service.
+/// The services themselves never get this: each is given the few handles that it uses.
 #[derive(Debug)]
 pub(super) struct Services {
-    pub(super) vitals: Vitals,
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) traffic: super::health::activity::History,
     pub(super) handles: Arc<Handles>,
     pub(super) kafka: Arc<kafka::Metrics>,
     pub(super) http: Arc<Gateway>,
@@ -38,7 +40,7 @@ pub(super) struct Services {
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) memory: super::memory::State,
-    pub(super) outage: outage::State,
+    pub(super) quorum: Arc<QuorumMonitor>,
     pub(super) registry: OnceLock<super::registry::Running>,
 }
 
@@ -68,11 +70,13 @@ impl Services {
             catalog: CatalogService::new(Arc::clone(&control.handles), Arc::clone(&tiering)),
             tiering,
             handles: Arc::clone(&control.handles),
-            vitals: Vitals::new(started),
+            vitals: Arc::new(Vitals::new(started)),
+            traffic: Default::default(),
             http: Gateway::new(&control.handles, Arc::clone(&kafka), topics),
             kafka,
             pools,
             memory: super::memory::State::default(),
+            quorum: Arc::new(QuorumMonitor::new(Arc::clone(&broker), Arc::clone(&reconciler))),
             reconciler,
             broker,
             delivery: Arc::clone(&control.delivery),
@@ -81,7 +85,6 @@ impl Services {
             clock: Arc::clone(&control.clock),
             links: Arc::clone(&control.links),
             lags: Arc::default(),
-            outage: outage::State::default(),
             registry: OnceLock::new(),
         }
     }

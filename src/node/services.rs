@@ -1,20 +1,15 @@
 //! What this node answers to other nodes.
 
 use super::audit::Auditor;
+use super::catalog::CatalogService;
 use super::clock::CheckedClock;
 use super::links;
-use super::running::Services;
 use super::secure::AdminFile;
-use bytes::Bytes;
 use purlin_base::types::{NodeId, TimestampMs};
 use purlin_broker::delivery::Delivery;
 use purlin_broker::handles::Handles;
 use purlin_registry::Registry;
-use purlin_replication::partition::serve::ReplicaServer;
-use purlin_rpc::replica::{
-    FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
-};
-use purlin_rpc::{Caller, ControlHandler, Declined, Payload, ReplicaHandler};
+use purlin_rpc::{Caller, ControlHandler, Declined, Payload};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
@@ -29,7 +24,7 @@ pub(super) struct ControlService {
     /// Set once the node has partitions.
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) registry: Arc<Registry>,
-    pub(super) services: OnceLock<Weak<Services>>,
+    pub(super) catalog: OnceLock<Weak<CatalogService>>,
     /// Present on a secure node.
     pub(super) admin_file: Option<AdminFile>,
 }
@@ -55,7 +50,7 @@ impl ControlHandler for ControlService {
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         super::catalog::serve_peer(
-            &self.services.get().and_then(Weak::upgrade).ok_or_else(starting)?.catalog,
+            &self.catalog.get().and_then(Weak::upgrade).ok_or_else(starting)?,
             &request,
         )
         .await
@@ -94,32 +89,5 @@ impl ControlHandler for ControlService {
         let image = self.handles.metadata.image();
         let removed = image.state().node(node).is_some_and(|node| node.removed);
         removed.then(|| format!("node {node} was removed from the cluster"))
-    }
-}
-
-/// Answers followers.
-#[derive(Debug)]
-pub(super) struct ReplicaService {
-    pub(super) server: Arc<ReplicaServer>,
-}
-
-impl ReplicaHandler for ReplicaService {
-    async fn fetch(&self, caller: Caller, request: FetchRequest) -> FetchResponse {
-        match caller.node {
-            Some(node) => self.server.fetch_boxed(node, request).await,
-            None => FetchResponse::refused(ReplicaError::NotReplica),
-        }
-    }
-
-    async fn read_range(&self, caller: Caller, range: RangeRequest) -> Result<Bytes, ReplicaError> {
-        caller.node.ok_or(ReplicaError::NotReplica)?;
-        self.server.read_range(range).await
-    }
-
-    async fn report(&self, caller: Caller, report: Report) -> ReportResponse {
-        match caller.node {
-            Some(node) => self.server.report(node, &report),
-            None => ReportResponse { error: Some(ReplicaError::NotReplica), failed: Vec::new() },
-        }
     }
 }

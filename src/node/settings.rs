@@ -2,12 +2,12 @@
 
 mod exposure;
 mod ineffective;
-pub(super) mod remote;
+mod remote;
 
 use super::join::Seeding;
 use super::pod::Pod;
 use super::reconcile::Reconciler;
-use super::{Error, secure};
+use super::{Error, data_dir, secure};
 use purlin_base::env::disk::RealDisk;
 use purlin_base::env::spawn;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -71,8 +71,9 @@ pub(super) fn given_data_dir(flags: &NodeFlags) -> Option<PathBuf> {
 }
 
 fn with_image_defaults(sources: Sources, is_image: bool) -> Sources {
-    let is_new =
-        || sources.data_dir().is_none_or(|dir| super::holds_node(&dir).is_ok_and(|holds| !holds));
+    let is_new = || {
+        sources.data_dir().is_none_or(|dir| data_dir::holds_node(&dir).is_ok_and(|holds| !holds))
+    };
     let image = is_image.then(|| Image { is_new: is_new() });
     sources.within(image).beside(if is_image { KafkaFiles::find() } else { KafkaFiles::default() })
 }
@@ -169,7 +170,7 @@ pub fn serve(
     let file = sources.file().map(Path::to_owned);
     let is_join = mode == StartMode::Join;
     let mode = match sources.data_dir() {
-        Some(dir) if or_start && super::holds_node(&dir)? => StartMode::Start,
+        Some(dir) if or_start && data_dir::holds_node(&dir)? => StartMode::Start,
         _ => mode,
     };
     let mut resolved = reviewed(
@@ -186,7 +187,7 @@ pub fn serve(
     let running = config.values();
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
-    super::run(config, security, seeding, move |parts| {
+    super::start::run(config, security, seeding, move |parts| {
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }

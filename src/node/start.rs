@@ -1,24 +1,27 @@
 //! The start: directory, listeners, metadata, migration, registration, partitions, clients.
 
-use super::admin::{self, Phase, Probes};
+use super::admin::{self, Probes};
 use super::audit::Auditor;
 use super::broker::{Broker, Gone};
 use super::clock::{self, CheckedClock};
 use super::data_dir::{self, DataDir};
 use super::join::{self, Candidate, Joiner, Seeding};
-use super::lifecycle::{Parts, RunningNode, Signals, Task};
+use super::lifecycle::{Parts, RunningNode, Signals};
 use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
 use super::migration::{self, Guest, Migration};
 use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
 use super::pod::Pod;
+use super::ports::{Ports, listen};
 use super::provisioning::Provisioner;
 use super::reconcile::{Reconciler, removal};
+use super::replica_service::ReplicaService;
 use super::running::Services;
 use super::secure::{self, AdminFile, Security, Upkeep};
-use super::services::{ControlService, ReplicaService};
-use super::throwaway::{self, Ports};
+use super::services::ControlService;
+use super::tasks::Task;
+use super::vitals::Phase;
 use super::{
     Error, advertise, changes, cleaner, controller_requests, defaults, discovery, founding, health,
     lag, outage, registry, replenish, version,
@@ -54,7 +57,6 @@ use purlin_settings::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
 use purlin_settings::{Only, broker};
 use purlin_storage::flush::Flusher;
 use purlin_storage::{Shared, SharedBounds, WalBounds, checkpoint};
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -76,6 +78,14 @@ const BLOCKING_THREAD_IDLE_MS: u64 = 1_500;
 /// Threads that sync for all logs of the node.
 const FLUSH_THREADS: usize = 4;
 
+/// What a node is started with, beside its settings. Only `purlin dev` departs from the default.
+#[derive(Debug, Default)]
+pub struct Options {
+    pub security: secure::Options,
+    pub tap: Option<Arc<dyn kafka::Tap>>,
+    pub ports: Ports,
+}
+
 /// Starts a node, and returns once it is ready. Without a quorum it waits indefinitely, and serves
 /// reads meanwhile. The `ready` line is left to the caller
 /// ([`RunningNode::ready_line`]), so that tests and `purlin dev` can start several in a process.
@@ -85,13 +95,10 @@ const FLUSH_THREADS: usize = 4;
 /// # Errors
 /// Everything that people meet at a start, each with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
-    start_with(config, throwaway::Options::default())
+    start_with(config, Options::default())
 }
 
-pub(super) fn start_with(
-    config: NodeConfig,
-    options: throwaway::Options,
-) -> Result<RunningNode, Error> {
+pub(super) fn start_with(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
     let launched = launch(config, options, Seeding::default(), Host::Program)?;
     let mut node = launched.expect("invariant: only a signal interrupts a launch");
     node.become_ready(std::future::pending())?;
@@ -99,13 +106,13 @@ pub(super) fn start_with(
 }
 
 /// As [`start`], but SIGTERM or SIGINT stops a node that is not ready yet, which gives `None`.
-pub(super) fn start_unless_signalled(
+fn start_unless_signalled(
     config: NodeConfig,
     security: secure::Options,
     seeding: Seeding,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
-    let options = throwaway::Options { security, ..Default::default() };
+    let options = Options { security, ..Default::default() };
     let Some(mut node) = launch(config, options, seeding, Host::Process)? else { return Ok(None) };
     let mut signals = match node.startup.signals.take() {
         Some(signals) => signals,
@@ -142,7 +149,7 @@ enum Host {
 /// Starts everything that needs no controller. `None` if a signal has ended the wait for a migration.
 fn launch(
     mut config: NodeConfig,
-    options: throwaway::Options,
+    options: Options,
     seeding: Seeding,
     host: Host,
 ) -> Result<Option<Launched>, Error> {
@@ -150,7 +157,7 @@ fn launch(
         Host::Process => notify_systemd,
         Host::Program => || (),
     };
-    let throwaway::Options { security, tap, ports } = options;
+    let Options { security, tap, ports } = options;
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     memory::limit_arenas(cores);
@@ -226,12 +233,6 @@ struct Sockets {
     admin: TcpListener,
 }
 
-#[derive(Debug)]
-pub(super) struct Listener {
-    pub(super) socket: TcpListener,
-    pub(super) address: SocketAddr,
-}
-
 struct Startup {
     incarnation: IncarnationId,
     listeners: Listeners,
@@ -291,20 +292,6 @@ fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtim
         .enable_all()
         .build()
         .map_err(|error| Error::System { what: "a runtime's threads", error })
-}
-
-pub(super) async fn listen(
-    wanted: &HostPort,
-    flag: &'static str,
-    ports: Ports,
-) -> Result<Listener, Error> {
-    let cannot = |error: io::Error| match error.kind() {
-        io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
-        _ => Error::CannotListen { address: wanted.to_string(), flag, error },
-    };
-    let socket = ports.bind(wanted).await.map_err(cannot)?;
-    let address = socket.local_addr().map_err(cannot)?;
-    Ok(Listener { socket, address })
 }
 
 impl Startup {
@@ -374,7 +361,7 @@ impl Startup {
             links: Arc::new(super::links::Monitor::new(broker.node_id())),
             auditor: OnceLock::new(),
             admin_file: self.admin_file(),
-            services: OnceLock::new(),
+            catalog: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
         tasks.extend(self.serve_nodes(sockets.rpc, &membership, &broker, &control));
@@ -408,10 +395,10 @@ impl Startup {
         services.catalog.use_registry(&registry.registry);
         services.registry.get_or_init(|| registry);
         let trust = self.trust();
-        let accepts = services.outage.accepts_clients.subscribe();
+        let accepts = services.quorum.accepts_clients.subscribe();
         services.http.open(&self.config, trust.as_deref(), &mut self.listeners, accepts)?;
-        control.services.get_or_init(|| Arc::downgrade(&services));
-        let monitoring = outage::monitor(Arc::clone(&services), stop_background.clone());
+        control.catalog.get_or_init(|| Arc::downgrade(&services.catalog));
+        let monitoring = outage::monitor(Arc::clone(&services.quorum), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
         tasks.push({
             // Before the node is ready, because read-only mode reads from the bucket too.
@@ -834,7 +821,7 @@ impl Startup {
             sockets: Arc::clone(&parts.sockets),
             delegated: parts.services.http.delegated(),
             pools: Arc::clone(&parts.services.pools),
-            read_only: Arc::clone(&parts.services.outage.read_only),
+            read_only: Arc::clone(&parts.services.quorum.read_only),
             reporter: Some(Arc::<Services>::clone(&parts.services)),
             trust: upkeep.map(|upkeep| upkeep as _),
             delivery: Some(Arc::clone(&parts.services.delivery)),
@@ -842,7 +829,7 @@ impl Startup {
             saver: Some(Arc::clone(&parts.services.catalog) as _),
             tap: self.tap.take(),
         };
-        let mut accepts = parts.services.outage.accepts_clients.subscribe();
+        let mut accepts = parts.services.quorum.accepts_clients.subscribe();
         let serving = {
             let _inside = self.data.enter();
             spawn::spawn("client port", async move {
@@ -859,6 +846,7 @@ impl Startup {
     /// Starts the background health checks.
     fn monitor_health(&self, parts: &mut Parts) -> Result<(), Error> {
         let services = Arc::clone(&parts.services);
+        let vitals = || Arc::clone(&services.vitals);
         let stop = parts.stop_background.clone();
         let root = self.dir.root().to_owned();
         let activity = Arc::clone(&self.disk_activity);
@@ -872,9 +860,14 @@ impl Startup {
         .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
         let auditing = Arc::clone(&services.auditor).run(stop.clone());
         parts.tasks.push(self.spawn_control("replica audit", auditing));
-        let publishing = defaults::maintain(Arc::clone(&services), stop.clone());
+        let publishing = defaults::maintain(
+            Arc::clone(&parts.reconciler),
+            parts.metadata.clone(),
+            vitals(),
+            stop.clone(),
+        );
         parts.tasks.push(self.spawn_control("defaults", publishing));
-        let checking = health::metadata_check::run(services, stop);
+        let checking = health::metadata_check::run(parts.metadata.clone(), vitals(), stop);
         parts.tasks.push(self.spawn_control("metadata check", checking));
         Ok(())
     }
@@ -941,7 +934,7 @@ impl Launched {
         let preparing = async {
             take_up(parts, taken).await?;
             // Before a client can create one of the topics with other settings.
-            Box::pin(provisioner.attempt(&parts.services)).await;
+            Box::pin(provisioner.attempt(&parts.services.handles)).await;
             Ok(Outcome::Ready)
         };
         let outcome = startup.control.block_on(async {
@@ -961,13 +954,15 @@ impl Launched {
     /// Starts the tasks that act on what a chart or an image has given the node.
     fn follow_deployment(&mut self, provisioner: Provisioner) {
         let Self { startup, parts, .. } = self;
-        let services = || Arc::clone(&parts.services);
+        let handles = Arc::clone(&parts.services.handles);
         let stop = || parts.stop_background.clone();
-        parts.tasks.push(
-            startup.spawn_control("provisioning", stop().bound(provisioner.finish(services()))),
-        );
+        parts
+            .tasks
+            .push(startup.spawn_control("provisioning", stop().bound(provisioner.finish(handles))));
         if let Some(pod) = Pod::of(startup.dir.root()) {
-            parts.tasks.push(startup.spawn_control("pod", stop().bound(pod.run(services()))));
+            parts
+                .tasks
+                .push(startup.spawn_control("pod", stop().bound(pod.run(parts.metadata.clone()))));
         }
         if let Some(file) = startup.admin_file() {
             let following =
@@ -982,32 +977,56 @@ impl Launched {
         startup.monitor_health(parts)?;
         {
             let _inside = startup.data.enter();
-            let services = || Arc::clone(&parts.services);
+            let reconciler = || Arc::clone(&parts.reconciler);
+            let metadata = || parts.metadata.clone();
             let stop = || parts.services.stop.clone();
-            let Services { handles, delivery, mirrors, .. } = &*parts.services;
+            let Services { handles, delivery, mirrors, catalog, vitals, quorum, lags, .. } =
+                &*parts.services;
+            let compaction = Arc::new(cleaner::Cleaner {
+                reconciler: reconciler(),
+                metadata: metadata(),
+                auditor: Arc::clone(&parts.services.auditor),
+                vitals: Arc::clone(vitals),
+            });
+            let retention = super::history::run_retention(
+                reconciler(),
+                metadata(),
+                Arc::clone(catalog),
+                Arc::clone(vitals),
+                stop(),
+            );
+            let key_expiry = super::idempotency::watch(
+                Arc::clone(handles),
+                Arc::clone(&parts.reconciler.shared),
+                Arc::clone(&parts.services.memory.keys),
+                stop(),
+            );
             let notices = Arc::clone(&parts.notices);
             parts.tasks.extend([
-                spawn::spawn("compaction", cleaner::clean(services(), stop())),
-                spawn::spawn("retention", super::history::run_retention(services(), stop())),
-                spawn::spawn("checkpoints", maintenance::checkpoint(services(), notices, stop())),
-                spawn::spawn("high watermarks", outage::record_watermarks(services(), stop())),
-                spawn::spawn("upkeep", maintenance::keep_up(services(), stop())),
-                spawn::spawn("memory", super::memory::watch(services(), stop())),
-                spawn::spawn("idempotency keys", super::idempotency::watch(services(), stop())),
-                spawn::spawn("group lags", lag::watch(services(), stop())),
+                spawn::spawn("compaction", cleaner::clean(compaction, stop())),
+                spawn::spawn("retention", retention),
+                spawn::spawn("checkpoints", maintenance::checkpoint(reconciler(), notices, stop())),
+                spawn::spawn(
+                    "high watermarks",
+                    outage::record_watermarks(Arc::clone(quorum), stop()),
+                ),
+                spawn::spawn("upkeep", maintenance::keep_up(reconciler(), metadata(), stop())),
+                spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.services), stop())),
+                spawn::spawn("idempotency keys", key_expiry),
+                spawn::spawn(
+                    "group lags",
+                    lag::watch(Arc::clone(lags), Arc::clone(handles), stop()),
+                ),
                 spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
                 spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),
                 spawn::spawn("mirrors", Arc::clone(mirrors).run(stop())),
-                spawn::spawn(
-                    "catalog",
-                    super::catalog::maintain(Arc::clone(&services().catalog), stop()),
-                ),
+                spawn::spawn("catalog", super::catalog::maintain(Arc::clone(catalog), stop())),
             ]);
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();
         drop(startup.spawn_control("advertised address", advertise::check(first)));
-        parts.services.outage.accepts_clients.send_replace(true);
+        parts.services.quorum.accepts_clients.send_replace(true);
         parts.services.vitals.enter(Phase::Ready);
         let identity = startup.dir.identity();
         purlin_base::info!(
@@ -1096,4 +1115,28 @@ async fn follow(
         broker.metadata.set_taken_up(applied_count);
         taken.send_replace(Some(Taken { alive }));
     }
+}
+
+/// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
+/// stops cleanly, also while it still waits for its quorum. What `purlin node init` and `purlin node start` do.
+/// Calls `launched` within the control runtime, before the node waits for its quorum.
+///
+/// # Errors
+/// As [`start`] and [`RunningNode::wait`].
+pub(super) fn run(
+    config: NodeConfig,
+    security: secure::Options,
+    seeding: Seeding,
+    launched: impl FnOnce(&Parts),
+) -> Result<(), Error> {
+    let Some((node, signals)) = start_unless_signalled(config, security, seeding, launched)? else {
+        return Ok(());
+    };
+    purlin_base::development::warn_of_speed();
+    // Whoever waits for this line may be gone; the node serves all the same.
+    let mut stdout = std::io::stdout().lock();
+    let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());
+    let _ = std::io::Write::flush(&mut stdout);
+    drop(stdout);
+    node.wait(signals)
 }

@@ -3,9 +3,9 @@
 //! They have no security settings of their own. Each is as strict as the strictest Kafka listener,
 //! and takes the logins that the listeners take.
 
+use super::Error;
 use super::listeners::Listeners;
-use super::throwaway::Ports;
-use super::{Error, start};
+use super::ports::{self, Ports};
 use crate::limits::login::CERTIFICATE_CHECK_MS;
 use purlin_base::env::spawn;
 use purlin_broker::kafka::Delegated;
@@ -59,9 +59,9 @@ impl WebPort {
         &self,
         config: &NodeConfig,
         ports: Ports,
-    ) -> Result<Option<start::Listener>, Error> {
+    ) -> Result<Option<ports::Listener>, Error> {
         let Some(address) = self.wanted(config)? else { return Ok(None) };
-        start::listen(&address, self.flag, ports).await.map(Some)
+        ports::listen(&address, self.flag, ports).await.map(Some)
     }
 
     /// What the port demands of clients. Warns if that leaves `address` exposed.

@@ -12,7 +12,7 @@ const SAMPLES_MAX: usize = 150;
 
 /// Recent samples.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<Samples>);
+pub(crate) struct History(Mutex<Samples>);
 
 #[derive(Debug, Default)]
 struct Samples {
@@ -44,7 +44,7 @@ pub(crate) fn sample(services: &Services) -> u64 {
     let now = clock.now().0;
     let interval = SAMPLE_MS.cast_signed();
     let nearest = (now + interval / 2).div_euclid(interval) * interval;
-    services.vitals.conditions.history.0.lock().push(nearest, clock.monotonic_ms(), counters);
+    services.traffic.0.lock().push(nearest, clock.monotonic_ms(), counters);
     (nearest + interval).abs_diff(now)
 }
 
@@ -52,7 +52,7 @@ pub(super) fn current(services: &Services) -> Activity {
     Activity {
         uptime_ms: u64::try_from(services.vitals.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         connections: Metrics::get(&services.kafka.connections_open),
-        samples: services.vitals.conditions.history.0.lock().rates.iter().copied().collect(),
+        samples: services.traffic.0.lock().rates.iter().copied().collect(),
     }
 }
 

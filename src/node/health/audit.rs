@@ -1,15 +1,15 @@
 //! Findings of the replica audit.
 
 use super::super::audit::Mark;
-use super::super::running::Services;
 use super::partitions::listing;
+use crate::audit::Auditor;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
+pub(super) fn findings(auditor: &Auditor) -> Vec<Finding> {
     let mut disputed = Vec::new();
     let mut outvoted = Vec::new();
-    for (name, mark) in services.auditor.marks() {
+    for (name, mark) in auditor.marks() {
         match mark {
             Mark::Disputed => disputed.push(name.to_string()),
             Mark::Outvoted { .. } => outvoted.push(name.to_string()),

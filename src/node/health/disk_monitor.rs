@@ -3,8 +3,9 @@
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
 use super::super::running::Services;
-use super::disk_state::{DiskFault, DiskState, Observation};
+use super::disk_state::{DiskState, Observation};
 use super::sync_speed::SyncSpeed;
+use crate::vitals::DiskFault;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::disk_watch::Activity;
 use purlin_base::env::shutdown::Shutdown;
@@ -128,7 +129,7 @@ impl Monitor {
         // Requests that wait here for partitions that others now lead would only time out.
         let status = services.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
-        let unaware = replaced && image.state().is_active(node) && !services.is_read_only();
+        let unaware = replaced && image.state().is_active(node) && !services.quorum.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
             && (replaced || services.metadata.is_isolated());

@@ -1,5 +1,6 @@
 //! Decides whether the disk is hung or full, with hysteresis. Pure.
 
+use crate::vitals::DiskFault;
 use purlin_storage::limits::DISK_RESERVE_BYTES;
 
 /// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles it.
@@ -10,13 +11,6 @@ const DISK_RECOVERY_MS_MAX: u64 = 60_000;
 
 /// Free bytes beyond the reserve that a full disk needs to count as healthy.
 const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
-
-/// Why the disk cannot take writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DiskFault {
-    Hung,
-    Full,
-}
 
 /// What the disk did since the previous observation.
 #[derive(Debug, Clone, Copy)]

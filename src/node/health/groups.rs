@@ -1,13 +1,13 @@
 //! Findings about the consumer groups that this node coordinates.
 
 use super::super::lag::Reading;
-use super::super::running::Services;
 use super::partitions::listing;
+use crate::lag::Lags;
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::{findings as codes, span};
 
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let readings = services.lags.readings();
+pub(super) fn findings(lags: &Lags) -> Vec<Finding> {
+    let readings = lags.readings();
     let of_groups = |code, what, why: fn(&Reading) -> Option<String>, next| {
         let item = |reading: &Reading| {
             let why = why(reading)?;

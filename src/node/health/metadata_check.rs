@@ -1,6 +1,6 @@
 //! Compares this node's applied metadata with the controller's.
 
-use super::super::running::Services;
+use crate::vitals::Vitals;
 use purlin_base::env::running;
 use purlin_base::env::shutdown::Shutdown;
 use std::sync::Arc;
@@ -10,29 +10,32 @@ use std::time::Duration;
 const METADATA_CHECK_MS: u64 = 2_000;
 
 /// Checks for a stall and for a different digest, until the shutdown.
-pub(crate) async fn run(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(crate) async fn run(
+    metadata: purlin_metadata::Handle,
+    vitals: Arc<Vitals>,
+    mut shutdown: Shutdown,
+) {
     loop {
         tokio::select! {
             () = shutdown.wait() => return,
-            () = check(&services) => {}
+            () = check(&metadata, &vitals) => {}
         }
     }
 }
 
-async fn check(services: &Services) {
-    let metadata = &services.metadata;
+async fn check(metadata: &purlin_metadata::Handle, vitals: &Vitals) {
     let committed = metadata.quorum().await.map_or(0, |quorum| quorum.high_watermark);
     let applied = metadata.image().applied_count();
     running::sleep(Duration::from_millis(METADATA_CHECK_MS)).await;
     let stalled = applied < committed && metadata.image().applied_count() == applied;
     let stalled_at = stalled.then_some(applied);
-    let before = std::mem::replace(&mut services.vitals.conditions.lock().stalled_at, stalled_at);
+    let before = std::mem::replace(&mut vitals.conditions.lock().stalled_at, stalled_at);
     if stalled {
         if before != stalled_at {
             purlin_base::error!(applied, committed, "this node has stopped applying metadata");
         }
     } else if let Some(matches) = metadata.matches_controller().await {
-        let reported = std::mem::replace(&mut services.vitals.conditions.lock().diverged, !matches);
+        let reported = std::mem::replace(&mut vitals.conditions.lock().diverged, !matches);
         if !matches && !reported {
             purlin_base::error!("this node's metadata differs from the controller's");
         }

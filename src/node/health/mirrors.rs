@@ -1,13 +1,13 @@
 //! Findings about mirrors.
 
 use super::partitions::listing;
-use crate::running::Services;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_mirror::status::Overview;
+use std::sync::Arc;
 
-pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> {
-    let all = Overview::of(&services.mirrors);
+pub(super) fn findings(mirrors: &Arc<purlin_mirror::Node>) -> impl Iterator<Item = Finding> {
+    let all = Overview::of(mirrors);
     [
         listing(
             codes::MIRROR_STOPPED,

@@ -19,13 +19,12 @@ mod throttles;
 mod transactions;
 
 use super::running::Services;
-use disk_state::DiskFault;
+use super::vitals::DiskFault;
 use futures::future::BoxFuture;
 use purlin_admin_api::audit::{Reply, Request};
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::{Finding, NodeVersions, QuorumView, Report};
 use purlin_base::env::descriptors::Shares;
-use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::env::{running, spawn};
 use purlin_base::types::BrokerEpoch;
 use purlin_broker::kafka::{CommittedAt, Metrics, Reporter};
@@ -37,50 +36,6 @@ use std::time::Duration;
 
 /// Milliseconds that a health report waits for partition locks.
 const PARTITION_SCAN_MS_MAX: u64 = 1_000;
-
-/// What the background checks last found.
-#[derive(Debug, Default)]
-pub(super) struct Conditions {
-    found: Mutex<Found>,
-    /// Held during a partition scan, so that a hung disk blocks one thread at most.
-    scan: Arc<tokio::sync::Mutex<()>>,
-    history: activity::History,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Found {
-    disk: Option<DiskFault>,
-    slow_sync_ms: Option<u64>,
-    usable_bytes: u64,
-    /// The applied count at which metadata stalled.
-    stalled_at: Option<u64>,
-    diverged: bool,
-}
-
-impl Conditions {
-    fn lock(&self) -> MutexGuard<'_, Found> {
-        self.found.lock()
-    }
-
-    /// The mean time of a sync, if the disk counts as slow.
-    pub(super) fn slow_sync_ms(&self) -> Option<u64> {
-        self.lock().slow_sync_ms
-    }
-
-    /// The free space beyond the reserve, at the last probe.
-    pub(super) fn usable_bytes(&self) -> u64 {
-        self.lock().usable_bytes
-    }
-
-    pub(super) fn is_disk_full(&self) -> bool {
-        matches!(self.lock().disk, Some(DiskFault::Full))
-    }
-
-    /// Whether taking a partition lock may block indefinitely.
-    pub(super) fn is_disk_hung(&self) -> bool {
-        self.lock().disk == Some(DiskFault::Hung)
-    }
-}
 
 /// The finding of a node that is starting or stopping.
 pub(super) fn not_serving(message: &str) -> Finding {
@@ -108,7 +63,7 @@ fn no_quorum(services: &Services) -> String {
         tried if tried.is_empty() => tried,
         tried => format!(" ({tried})"),
     };
-    if services.reaches_most_voters() {
+    if services.quorum.reaches_most_voters() {
         return format!(
             "no controller responds{tried}; waiting for the quorum: most voters are running; if \
              this lasts, check their disks and the network, and start any that are down"
@@ -168,7 +123,7 @@ pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
     if let Some(reason) = services.metadata.status().failure {
         let message = format!("the metadata quorum member failed: {reason}; restart the node");
         add(codes::METADATA_FAILED, &message);
-    } else if services.is_without_quorum() && !services.is_locked_out() {
+    } else if services.quorum.is_without_quorum() && !services.quorum.is_locked_out() {
         add(codes::NO_CONTROLLER, &no_quorum(services));
     } else if !is_registered {
         // `not_serving` has the reason.
@@ -177,7 +132,7 @@ pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
     } else if services.metadata.is_isolated() {
         add(codes::NO_CONTROLLER, "no controller has confirmed this node's session");
     }
-    if services.is_read_only() {
+    if services.quorum.is_read_only() {
         let message = "read-only: serving the records known to be committed; newer ones may exist";
         add(codes::READ_ONLY, message);
     }
@@ -245,7 +200,7 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
             &services.metadata.image(),
             &services.clock,
         ));
-        all.extend(audit::findings(services));
+        all.extend(audit::findings(&services.auditor));
         let node = services.node;
         all.extend(services.metadata.image().state().is_cordoned(node).then(|| {
             codes::NODE_CORDONED.finding(format!(
@@ -253,17 +208,17 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
                  run `purlin cluster config unset cordoned.log.dirs --node {node}`"
             ))
         }));
-        all.extend(groups::findings(services));
+        all.extend(groups::findings(&services.lags));
         all.extend(queues::findings(services));
-        all.extend(mirrors::findings(services));
+        all.extend(mirrors::findings(&services.mirrors));
         all.extend(mirror_sites::findings(&services.metadata.image()));
         all.extend(super::memory::findings(services));
         all.extend(services.http.finding());
         all.extend(catalog::findings(services));
         all.extend(remote::findings(services));
-        all.extend(super::advertise::findings(services));
+        all.extend(super::advertise::findings(&services.handles));
         all.extend(services.broker.seeds.finding(&services.broker));
-        all.extend(super::rebalance::findings(services));
+        all.extend(super::rebalance::findings(&services.metadata));
     }
     if services.vitals.conditions.is_disk_hung() {
         return (all, stalled);
@@ -273,12 +228,12 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
         let services = Arc::clone(services);
         let scan = move || {
             let _turn = turn;
-            let (waiting, names) = partitions::stalls(&services);
+            let (waiting, names) = partitions::stalls(&services.reconciler, &services.metadata);
             let found = [
-                partitions::findings(&services),
+                partitions::findings(&services.reconciler, &services.metadata),
                 transactions::findings(&services),
-                throttles::findings(&services),
-                super::rebalance::rack_findings(&services),
+                throttles::findings(&services.reconciler, &services.metadata),
+                super::rebalance::rack_findings(&services.metadata, &services.vitals),
                 waiting,
             ];
             (found.concat(), names)

@@ -1,7 +1,6 @@
 //! Findings about the replicas on this node. Takes every partition's lock.
 
 use super::super::reconcile::{Fetchers, Reconciler};
-use super::super::running::Services;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::ordered::SortDyn as _;
@@ -16,12 +15,15 @@ const WRITE_WAIT_MS_MAX: i64 = 3_000;
 /// Items that one finding names.
 const FINDING_ITEMS_MAX: usize = 5;
 
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let mut all = storage(&services.reconciler);
+pub(super) fn findings(
+    reconciler: &Reconciler,
+    metadata: &purlin_metadata::Handle,
+) -> Vec<Finding> {
+    let mut all = storage(reconciler);
     // An isolated node's metadata may be out of date.
-    if !services.metadata.is_isolated() {
-        let image = services.metadata.image();
-        let node = services.broker.node_id();
+    if !metadata.is_isolated() {
+        let image = metadata.image();
+        let node = reconciler.node;
         all.extend(replication(&image, node));
         all.extend(restores(&image, node));
         all.extend(elections(&image, node).into_iter().flatten());
@@ -30,12 +32,15 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 }
 
 /// The partitions led here whose writes do not commit: as a finding, and by name.
-pub(super) fn stalls(services: &Services) -> (Vec<Finding>, Vec<String>) {
+pub(super) fn stalls(
+    reconciler: &Reconciler,
+    metadata: &purlin_metadata::Handle,
+) -> (Vec<Finding>, Vec<String>) {
     let mut items = Vec::new();
     let mut names = Vec::new();
     // An isolated node may have been replaced as their leader.
-    let all = services.reconciler.table.active().into_iter();
-    for partition in all.take_while(|_| !services.metadata.is_isolated()) {
+    let all = reconciler.table.active().into_iter();
+    for partition in all.take_while(|_| !metadata.is_isolated()) {
         let Some(stall) = partition.stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();
         let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();

@@ -1,9 +1,9 @@
 //! Findings about tiered storage. None makes a node unready: local writes and reads go on.
 
 use super::super::running::Services;
-use super::super::settings::remote::with_setting;
 use super::expiry;
 use super::partitions::listing;
+use crate::error::with_setting;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::ordered::CollectTree as _;

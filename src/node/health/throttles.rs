@@ -1,8 +1,8 @@
 //! Names the replication rates that keep this node's replicas out of sync.
 
 use super::super::reconcile::throttles::{CopyRate, RateOrigin};
-use super::super::running::Services;
 use super::partitions::listing;
+use crate::reconcile::Reconciler;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
@@ -12,14 +12,17 @@ use purlin_settings::topic::MOVE_THROTTLES;
 use std::collections::BTreeMap;
 
 /// One finding for each rate. Takes the fetchers' locks, which are held during appends.
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let throttled = services.reconciler.fetchers.throttled();
+pub(super) fn findings(
+    reconciler: &Reconciler,
+    metadata: &purlin_metadata::Handle,
+) -> Vec<Finding> {
+    let throttled = reconciler.fetchers.throttled();
     if throttled.is_empty() {
         return Vec::new();
     }
-    let image = services.metadata.image();
-    let node = services.broker.node_id();
-    let throttles = services.reconciler.throttles(&image);
+    let image = metadata.image();
+    let node = reconciler.node;
+    let throttles = reconciler.throttles(&image);
     let mut by_rate: BTreeMap<CopyRate, Vec<String>> = BTreeMap::new();
     for (id, index) in throttled {
         let Some(topic) = image.topic_by_id(id) else { continue };

@@ -15,7 +15,6 @@ mod threat;
 
 pub(super) use leader::serve_peer;
 
-use super::running::Services;
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use leader::Extent;
 use next_records::NextRecords;
@@ -220,11 +219,11 @@ fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
 }
 
 /// Looks every few seconds, until the shutdown.
-pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
-    while super::maintenance::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
+pub(super) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
+    while super::tasks::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
         tokio::select! {
             () = shutdown.wait() => return,
-            () = services.lags.look(&services.handles) => {}
+            () = lags.look(&node) => {}
         }
     }
 }

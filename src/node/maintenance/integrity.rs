@@ -2,8 +2,7 @@
 
 use super::super::cleaner::Throttle;
 use super::super::reconcile::Reconciler;
-use super::super::running::Services;
-use super::sleep;
+use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
@@ -46,14 +45,16 @@ fn intervals_after(partitions: usize) -> u32 {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn guard(services: Arc<Services>, shutdown: Shutdown) {
-    let reconciler = &services.reconciler;
-    let metadata = &services.metadata;
+pub(super) async fn guard(
+    reconciler: Arc<Reconciler>,
+    metadata: purlin_metadata::Handle,
+    shutdown: Shutdown,
+) {
     tokio::join!(
-        scrub(reconciler, shutdown.clone()),
-        repair(reconciler, metadata, shutdown.clone()),
-        resume(reconciler, metadata, shutdown.clone()),
-        sync_evidence(reconciler, metadata, shutdown),
+        scrub(&reconciler, shutdown.clone()),
+        repair(&reconciler, &metadata, shutdown.clone()),
+        resume(&reconciler, &metadata, shutdown.clone()),
+        sync_evidence(&reconciler, &metadata, shutdown),
     );
 }
 

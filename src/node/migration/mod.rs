@@ -15,7 +15,6 @@ mod decision;
 mod peer_poll;
 mod waiting;
 
-pub(super) use peer_poll::PREVIOUS_RELEASE;
 pub(super) use waiting::Migration;
 
 use super::Error;

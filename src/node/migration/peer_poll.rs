@@ -2,6 +2,7 @@
 
 use super::decision::{Decision, Facts, OlderNodes};
 use crate::Error;
+use crate::release::PREVIOUS_RELEASE;
 use futures::future::join_all;
 use purlin_base::types::ClusterId;
 use purlin_base::types::version::MetadataVersion;
@@ -10,9 +11,6 @@ use purlin_security::trust::Trust;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// The only older release that can run the previous metadata version.
-pub(crate) const PREVIOUS_RELEASE: &str = "0.1.4";
 
 /// The pause between two rounds of questions.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);

@@ -5,7 +5,7 @@ use super::peer_poll::{PAUSE, PeerPoll};
 use super::{member_addresses, read_log, seed_addresses};
 use crate::data_dir::DataDir;
 use crate::peers::PoolPeers;
-use crate::services::ReplicaService;
+use crate::replica_service::ReplicaService;
 use crate::version::Recorder;
 use crate::{Error, discovery};
 use futures::future::join_all;

@@ -1,18 +1,18 @@
 //! The controller's findings and metrics about dead nodes, crowded disks and racks.
 
-use super::super::running::Services;
+use crate::vitals::Vitals;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 use purlin_base::metrics::Page;
 use purlin_metadata::state::rebalance;
 
-pub(crate) fn findings(services: &Services) -> Vec<Finding> {
-    let HealingStatus { down, disks, .. } = services.metadata.healing_status();
+pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
+    let HealingStatus { down, disks, .. } = metadata.healing_status();
     let mut all = Vec::new();
     let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
     // The status is a step behind, and nodes that have just returned must not degrade the cluster.
-    let image = services.metadata.image();
+    let image = metadata.image();
     let paused = down
         .iter()
         .filter(|one| one.state == DownState::Paused && !image.state().is_active(one.node));
@@ -61,23 +61,20 @@ pub(crate) fn findings(services: &Services) -> Vec<Finding> {
 }
 
 /// On the controller, this visits every partition.
-pub(crate) fn rack_findings(services: &Services) -> Vec<Finding> {
-    let status = services.metadata.status();
+pub(crate) fn rack_findings(metadata: &purlin_metadata::Handle, vitals: &Vitals) -> Vec<Finding> {
+    let status = metadata.status();
     // An isolated node's metadata may be out of date.
-    if status.controller != Some(status.node_id)
-        || !services.vitals.is_serving()
-        || services.metadata.is_isolated()
-    {
+    if status.controller != Some(status.node_id) || !vitals.is_serving() || metadata.is_isolated() {
         return Vec::new();
     }
     // While a vote moves, the list has the old voters and the new.
     let voters = if status.voters_change { Vec::new() } else { status.voters };
-    let image = services.metadata.image();
-    rebalance::rack_findings(image.state(), &voters, &services.metadata.healing_status())
+    let image = metadata.image();
+    rebalance::rack_findings(image.state(), &voters, &metadata.healing_status())
 }
 
-pub(crate) fn metrics(out: &mut Page, services: &Services) {
-    let HealingStatus { maintenance, down, disks, .. } = services.metadata.healing_status();
+pub(crate) fn metrics(out: &mut Page, metadata: &purlin_metadata::Handle) {
+    let HealingStatus { maintenance, down, disks, .. } = metadata.healing_status();
     let help = "Brokers of the cluster that are marked for maintenance.";
     out.gauge("purlin_brokers_maintenance", help, maintenance.len());
     let states = [

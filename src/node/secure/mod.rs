@@ -12,6 +12,7 @@ pub(super) use administrator::AdminFile;
 pub(super) use upkeep::Upkeep;
 
 use super::Error;
+use super::admin::guard::Guard;
 use super::data_dir::{self, DataDir};
 use super::migration::Guest;
 use purlin_base::ordered::SortDyn as _;
@@ -67,8 +68,8 @@ impl Options {
     }
 
     /// What the admin port of a new node requires before the node has a certificate.
-    pub(super) fn early_admin_guard(&self) -> Result<Option<super::admin::Guard>, Error> {
-        let guard = || super::admin::Guard::new(Arc::default(), self.allows_plaintext);
+    pub(super) fn early_admin_guard(&self) -> Result<Option<Guard>, Error> {
+        let guard = || Guard::new(Arc::default(), self.allows_plaintext);
         self.requests_security().then(guard).transpose().map_err(unusable)
     }
 
@@ -268,9 +269,8 @@ impl Security {
     }
 
     /// What the admin port requires.
-    pub(super) fn admin_guard(&self) -> Result<super::admin::Guard, Error> {
-        super::admin::Guard::new(Arc::clone(&self.trust), self.options.allows_plaintext)
-            .map_err(unusable)
+    pub(super) fn admin_guard(&self) -> Result<Guard, Error> {
+        Guard::new(Arc::clone(&self.trust), self.options.allows_plaintext).map_err(unusable)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Checks the settings of tiered storage. Sends no request, so an outage never stops a start.
 
+use crate::error::with_setting;
 use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
 use purlin_bucket::{Bucket, ConnectOptions, Location, url_scheme};
 use purlin_settings::broker::{
@@ -63,10 +64,4 @@ pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
     let options = ConnectOptions { instance_credentials, retry_timeout: Duration::ZERO };
     let cause = Bucket::open(url, options).err()?;
     Some(bad_value(resolved, REMOTE_URL.name, url, with_setting(&cause)))
-}
-
-/// Names the setting where a bucket's error suggests instance credentials.
-pub(crate) fn with_setting(cause: &str) -> String {
-    let advice = "allow instance credentials";
-    cause.replace(advice, &format!("{advice} with {REMOTE_INSTANCE_CREDENTIALS}=true"))
 }

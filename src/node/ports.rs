@@ -1,0 +1,55 @@
+//! Binds the node's ports, with an error that names the flag to change.
+
+use super::Error;
+use purlin_settings::config::HostPort;
+use std::io;
+use std::net::SocketAddr;
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
+
+const BACKLOG: u32 = 1024;
+
+/// Whether another process may reserve the node's ports across its restarts, by `SO_REUSEPORT`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Ports {
+    #[default]
+    Exclusive,
+    /// They must be free, and can be reserved afterwards.
+    Reservable,
+    Reserved,
+}
+
+impl Ports {
+    async fn bind(self, wanted: &HostPort) -> io::Result<TcpListener> {
+        let wanted = (wanted.host.as_str(), wanted.port);
+        if self == Self::Exclusive {
+            return TcpListener::bind(wanted).await;
+        }
+        let address = lookup_host(wanted).await?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.set_reuseport(self == Self::Reserved)?;
+        socket.bind(address)?;
+        socket.set_reuseport(true)?;
+        socket.listen(BACKLOG)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Listener {
+    pub(super) socket: TcpListener,
+    pub(super) address: SocketAddr,
+}
+
+pub(super) async fn listen(
+    wanted: &HostPort,
+    flag: &'static str,
+    ports: Ports,
+) -> Result<Listener, Error> {
+    let cannot = |error: io::Error| match error.kind() {
+        io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
+        _ => Error::CannotListen { address: wanted.to_string(), flag, error },
+    };
+    let socket = ports.bind(wanted).await.map_err(cannot)?;
+    let address = socket.local_addr().map_err(cannot)?;
+    Ok(Listener { socket, address })
+}

@@ -1,0 +1,26 @@
+//! What the node's background tasks share: their handle, and pauses that a shutdown ends.
+
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// A background task; `None` as its result means that it panicked.
+pub(super) type Task = JoinHandle<Option<()>>;
+
+/// Sleeps; false when the shutdown came first.
+pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
+    completes(tokio::time::sleep(span), shutdown).await
+}
+
+/// As [`sleep`], for a loop that may wake a little early to share the wake-up.
+pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
+    completes(pulse::sleep(period), shutdown).await
+}
+
+async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> bool {
+    tokio::select! {
+        () = shutdown.wait() => false,
+        () = wait => true,
+    }
+}

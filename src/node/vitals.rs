@@ -1,0 +1,94 @@
+//! The phase of the node's life, and what the checks of its disk and metadata last found.
+//!
+//! The health checks write here. Background work reads it, to adapt to a full or slow disk.
+
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Instant;
+
+/// Where a node is in its life.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(super) enum Phase {
+    Starting = 0,
+    Ready = 1,
+    Stopping = 2,
+}
+
+/// What probes look at, besides the services' own findings.
+#[derive(Debug)]
+pub(super) struct Vitals {
+    phase: AtomicU8,
+    pub(super) started: Instant,
+    pub(super) conditions: Conditions,
+}
+
+impl Vitals {
+    pub(super) fn new(started: Instant) -> Self {
+        let phase = AtomicU8::new(Phase::Starting as u8);
+        Self { phase, started, conditions: Conditions::default() }
+    }
+
+    pub(super) fn enter(&self, phase: Phase) {
+        self.phase.store(phase as u8, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.phase.load(Ordering::Relaxed) == Phase::Starting as u8
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.phase.load(Ordering::Relaxed) == Phase::Ready as u8
+    }
+}
+
+/// Why the disk cannot take writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DiskFault {
+    Hung,
+    Full,
+}
+
+/// What the background checks last found.
+#[derive(Debug, Default)]
+pub(super) struct Conditions {
+    found: Mutex<Found>,
+    /// Held during a partition scan, so that a hung disk blocks one thread at most.
+    pub(super) scan: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Found {
+    pub(super) disk: Option<DiskFault>,
+    pub(super) slow_sync_ms: Option<u64>,
+    pub(super) usable_bytes: u64,
+    /// The applied count at which metadata stalled.
+    pub(super) stalled_at: Option<u64>,
+    pub(super) diverged: bool,
+}
+
+impl Conditions {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Found> {
+        self.found.lock()
+    }
+
+    /// The mean time of a sync, if the disk counts as slow.
+    pub(super) fn slow_sync_ms(&self) -> Option<u64> {
+        self.lock().slow_sync_ms
+    }
+
+    /// The free space beyond the reserve, at the last probe.
+    pub(super) fn usable_bytes(&self) -> u64 {
+        self.lock().usable_bytes
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        matches!(self.lock().disk, Some(DiskFault::Full))
+    }
+
+    /// Whether taking a partition lock may block indefinitely.
+    pub(super) fn is_disk_hung(&self) -> bool {
+        self.lock().disk == Some(DiskFault::Hung)
+    }
+}
