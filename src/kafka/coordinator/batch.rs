@@ -1,7 +1,6 @@
 //! Converts between a state machine's records and record batches.
 
-use super::group::record::Encoded;
-use super::machine::{Entry, ReplayError};
+use super::machine::{Encoded, Entry, ReplayError};
 use crate::limits::GROUP_BATCH_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::protocol::records::{

@@ -3,7 +3,8 @@
 
 use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
-use super::group::record::{ClassicGroupValue, Encoded, Record};
+use super::group::record::{ClassicGroupValue, Record};
+use super::machine::Encoded;
 use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use purlin_base::metrics;
 

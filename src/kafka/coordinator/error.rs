@@ -1,6 +1,6 @@
-//! Why a coordinator did not answer.
+//! Why a coordinator did not answer, or refused a request.
 
-use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::{ErrorCode, Str};
 
 /// By what a client does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -30,5 +30,24 @@ impl Error {
             Self::InvalidGroup => ErrorCode::InvalidGroupId,
             Self::Unavailable => ErrorCode::CoordinatorNotAvailable,
         }
+    }
+}
+
+/// Why a request failed, as a client sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub code: ErrorCode,
+    pub message: Str,
+}
+
+impl Refusal {
+    pub fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
+        Self { code, message: message.into() }
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: Str::from_static(code.message()) }
     }
 }

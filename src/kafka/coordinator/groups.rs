@@ -1,16 +1,17 @@
 //! Runs [`Groups`] on the coordinator runtime.
 
 use super::Settings;
+use super::error::Refusal;
+use super::group::record::Record;
 use super::group::record::share::ShareRecord;
-use super::group::record::{Encoded, Record};
 use super::group::streams::{StreamsRequest, StreamsResponse};
 use super::group::{
-    Call, Caller, CopyMode, Effects, Groups, Now, Request, Response, ShareRequest, ShareResponse,
-    Ticket, Topics, TopicsChange, Viewer,
+    Call, Caller, CopyMode, Effects, Groups, Request, Response, ShareRequest, ShareResponse, Viewer,
 };
-use super::machine::{Access, Entry, Machine, Output, ReplayError};
+use super::machine::{
+    Access, Encoded, Entry, Machine, Now, Output, ReplayError, Ticket, Topics, TopicsChange,
+};
 use super::runtime::Driver;
-use super::share::Refusal;
 use futures::future::BoxFuture;
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::protocol::messages::offset_commit::{

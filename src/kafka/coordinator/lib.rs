@@ -1,11 +1,10 @@
 //! The group and transaction coordinators.
 //!
-//! Floor 4. State lives in two compacted, replicated topics. The leader of a partition coordinates
+//! State lives in two compacted, replicated topics. The leader of a partition coordinates
 //! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state machines.
-//! One `runtime` runs either: `shard` joins a state machine to its partition, `loader` replays it,
-//! `oversight` follows leaderships, and `topic` creates the topic. `transactions` connects the two
-//! coordinators with partition leaders, on this node and on others. `share` keeps the delivery state
-//! of share groups on the same runtime, in a topic of its own.
+//! One [`runtime`] runs any state machine that implements [`machine::Machine`]. `transactions`
+//! connects the two coordinators with partition leaders, on this node and, through `network`, on
+//! others. `share` keeps the delivery state of share groups, whose state machine is `share_state`.
 //!
 //! ```text
 //! request → Shard: lock { state machine decides → one batch appended } → committed → response, effects
@@ -30,19 +29,20 @@ pub mod group;
 mod groups;
 pub mod limits;
 mod loader;
-mod machine;
+pub mod machine;
 mod oversight;
 pub mod roles;
-mod runtime;
+pub mod runtime;
 pub mod schemas;
 mod settings;
-mod shard;
+pub mod shard;
 pub mod share;
 pub mod simulated;
 pub mod sizes;
 mod source;
 pub mod streams;
-mod topic;
+mod surroundings;
+pub mod topic;
 mod topics;
 pub mod transactions;
 pub mod txn;
@@ -131,6 +131,11 @@ impl Coordinators {
         let transactions =
             Arc::new(Transactions::new(Arc::clone(&groups), config, network, Arc::clone(&shares)));
         Arc::new(Self { groups, transactions, shares, admission: admission::Admission::default() })
+    }
+
+    /// What another state machine needs to run on this node, in a [`Runtime`] of its own.
+    pub fn local(&self) -> &Local {
+        &self.groups.local
     }
 
     /// Share groups and their stored delivery state.
@@ -305,7 +310,7 @@ impl Coordinators {
 
     /// Measures groups and transactions without describing them.
     pub fn sizes(&self) -> sizes::Sizes<'_> {
-        sizes::Sizes(self)
+        sizes::Sizes { groups: &self.groups, transactions: &self.transactions.runtime }
     }
 
     /// About the memory of groups, transactional ids and share state. May wait for the disk.

@@ -1,18 +1,21 @@
 //! The interface between the coordinator runtime and a pure state machine.
 
-use super::group::record::Encoded;
-use super::group::{Now, Ticket, Topics, TopicsChange};
+mod inputs;
+
+pub use inputs::{Now, Topic, Topics, TopicsChange};
+
 use bytes::Bytes;
+use purlin_base::protocol::{Message, Writer};
 use purlin_base::types::{ProducerId, TimestampMs};
 use purlin_metadata::state::State;
 use std::fmt::Debug;
 
 /// Why a record is malformed.
-pub(super) type ReplayError = Box<dyn std::error::Error>;
+pub type ReplayError = Box<dyn std::error::Error>;
 
 /// The state of one shard. A step changes it at once and returns the records that make the change
 /// durable; replaying those records gives the same stored state.
-pub(super) trait Machine: Debug + Send + Sized + 'static {
+pub trait Machine: Debug + Send + Sized + 'static {
     /// The internal topic that holds the records.
     const TOPIC: &'static str;
     type Request: Debug + Send + 'static;
@@ -63,19 +66,40 @@ pub(super) trait Machine: Debug + Send + Sized + 'static {
     }
 }
 
+/// Names a call whose answer may come in a later step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(pub u64);
+
+/// A record as bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Encoded {
+    /// The key.
+    pub key: Bytes,
+    /// The value, or nothing.
+    pub value: Option<Bytes>,
+}
+
+/// Encodes a key or a value as Kafka stores it, after two bytes of version.
+pub(crate) fn versioned(version: i16, message: &impl Message) -> Bytes {
+    let mut writer = Writer::new();
+    writer.put(&version.to_be_bytes());
+    message.encode(&mut writer, version);
+    writer.into_bytes()
+}
+
 /// What a request needs of its shard.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Access {
+pub struct Access {
     /// It never writes, so it is served while the partition cannot commit.
-    pub(super) is_read: bool,
+    pub is_read: bool,
     /// A deposed coordinator's response would do harm. Unless a committed write proves the
     /// leadership, the node must be sure that it was not fenced.
-    pub(super) must_be_current: bool,
+    pub must_be_current: bool,
 }
 
 /// One entry of a shard's log.
 #[derive(Debug)]
-pub(super) enum Entry {
+pub enum Entry {
     Record {
         /// The producer whose transaction the record is part of.
         transaction: Option<ProducerId>,
@@ -91,12 +115,12 @@ pub(super) enum Entry {
 /// What a step decided.
 #[derive(Debug)]
 #[must_use]
-pub(super) struct Output<M: Machine> {
+pub struct Output<M: Machine> {
     /// Written as one batch. They are applied already.
-    pub(super) records: Vec<Encoded>,
+    pub records: Vec<Encoded>,
     /// Sent once the records, and all before them, are committed.
-    pub(super) responses: Vec<(Ticket, M::Response)>,
-    pub(super) effects: Vec<M::Effect>,
+    pub responses: Vec<(Ticket, M::Response)>,
+    pub effects: Vec<M::Effect>,
 }
 
 impl<M: Machine> Default for Output<M> {

@@ -14,7 +14,7 @@ const GROUP_OVERSIGHT_MS: u64 = 500;
 impl<M: Machine> Runtime<M> {
     /// Runs until the shutdown. A request begins its shard by itself; this is for the timers and
     /// effects of shards that nobody asks.
-    pub(super) async fn oversee(&self, mut shutdown: Shutdown) {
+    pub async fn oversee(&self, mut shutdown: Shutdown) {
         let Some(mut news) = self.local.metadata.subscribe() else { return };
         let interval = Duration::from_millis(GROUP_OVERSIGHT_MS);
         loop {

@@ -1,8 +1,10 @@
 //! The shards of one internal topic on this node, for any state machine.
+//!
+//! `shard` joins a state machine to its partition, `loader` replays it, `oversight` follows
+//! leaderships, and `topic` creates the topic.
 
 use super::Error;
-use super::group::record::Encoded;
-use super::machine::Machine;
+use super::machine::{Encoded, Machine};
 use super::roles::{Role, Roles};
 use super::shard::Shard;
 use super::source::Source;
@@ -23,11 +25,11 @@ const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.
 #[derive(Debug, Clone)]
-pub(super) struct Local {
+pub struct Local {
     pub(super) node_id: NodeId,
     pub(super) metadata: Source,
     pub(super) partitions: Arc<Table>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub clock: Arc<dyn Clock>,
 }
 
 impl Local {
@@ -39,7 +41,7 @@ impl Local {
 }
 
 /// Creates state machines and performs their effects.
-pub(super) trait Driver<M: Machine>: Debug + Send + Sync {
+pub trait Driver<M: Machine>: Debug + Send + Sync {
     /// An empty state machine.
     fn create(&self) -> M;
 
@@ -53,7 +55,7 @@ pub(super) trait Driver<M: Machine>: Debug + Send + Sync {
 
 /// One shard per partition of [`Machine::TOPIC`] that this node leads.
 #[derive(Debug)]
-pub(super) struct Runtime<M: Machine> {
+pub struct Runtime<M: Machine> {
     pub(super) local: Local,
     pub(super) spec: TopicSpec,
     driver: Arc<dyn Driver<M>>,
@@ -61,7 +63,7 @@ pub(super) struct Runtime<M: Machine> {
 }
 
 impl<M: Machine> Runtime<M> {
-    pub(super) fn new(local: Local, spec: TopicSpec, driver: Arc<dyn Driver<M>>) -> Self {
+    pub fn new(local: Local, spec: TopicSpec, driver: Arc<dyn Driver<M>>) -> Self {
         Self { local, spec, driver, shards: Mutex::default() }
     }
 
@@ -86,7 +88,7 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// The shard of a partition, after a bounded wait for its leadership and for it to load.
-    pub(super) async fn loaded_shard(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, Error> {
+    pub async fn loaded_shard(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, Error> {
         if !self.local.hold(&[Role::by_name(M::TOPIC, index)]).await {
             return Err(Error::Loading);
         }
@@ -127,7 +129,7 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// The current shards, in any state.
-    pub(super) fn all(&self) -> Vec<Arc<Shard<M>>> {
+    pub fn all(&self) -> Vec<Arc<Shard<M>>> {
         self.shards.lock().values().cloned().collect()
     }
 

@@ -1,6 +1,8 @@
 //! Settings of the coordinators, from those of the node.
 
 use super::group::GroupConfig;
+use super::topic::{Replicas, TopicSpec};
+use crate::limits::INTERNAL_REPLICAS_MAX;
 use purlin_settings::broker;
 use purlin_settings::config::BrokerConfig;
 use std::sync::Arc;
@@ -54,5 +56,17 @@ impl Settings {
             return Arc::clone(&self.groups);
         }
         Arc::new(GroupConfig { initial_rebalance_delay_ms: -1, ..GroupConfig::clone(&self.groups) })
+    }
+}
+
+impl From<&OffsetsTopic> for TopicSpec {
+    fn from(topic: &OffsetsTopic) -> Self {
+        let following = Replicas::UpTo(INTERNAL_REPLICAS_MAX);
+        Self {
+            partitions: topic.partitions,
+            replicas: topic.replication_factor.map_or(following, Replicas::Exactly),
+            segment_bytes: topic.segment_bytes,
+            min_insync_replicas: None,
+        }
     }
 }

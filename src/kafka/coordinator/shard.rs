@@ -7,8 +7,7 @@
 //! - An effect starts after its records are committed, and reports only to the shard that started it.
 
 use super::batch::pack;
-use super::group::{Now, Ticket, TopicsChange};
-use super::machine::{Entry, Machine, Output};
+use super::machine::{Entry, Machine, Now, Output, Ticket, TopicsChange};
 use super::runtime::{Driver, Local};
 use super::source::Source;
 use super::topics::ImageTopics;
@@ -43,7 +42,7 @@ const STALLED_LOOK: Duration = Duration::from_millis(GROUP_STALLED_LOOK_MS);
 
 /// One shard.
 #[derive(Debug)]
-pub(super) struct Shard<M: Machine> {
+pub struct Shard<M: Machine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     metadata: Source,
@@ -154,7 +153,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// The malformed record that keeps the shard from loading.
-    pub(super) fn load_failure(&self) -> Option<String> {
+    pub fn load_failure(&self) -> Option<String> {
         match &*self.lock() {
             State::Loading { failure } | State::Over { failure, .. } => failure.clone(),
             State::Serving(_) => None,
@@ -162,7 +161,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Reads the state machine, if it is loaded. It may be ahead of the committed log.
-    pub(super) fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> Option<T> {
+    pub fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> Option<T> {
         match &*self.lock() {
             State::Serving(serving) => Some(look(&serving.machine)),
             State::Loading { .. } | State::Over { .. } => None,
@@ -316,7 +315,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Asks the state machine, and waits for the response and for what it rests on.
-    pub(super) async fn call(self: &Arc<Self>, request: M::Request) -> Result<M::Response, Error> {
+    pub async fn call(self: &Arc<Self>, request: M::Request) -> Result<M::Response, Error> {
         let must_be_current = M::access(&request).must_be_current;
         let reply = self.begin(&mut self.lock(), request, None)?;
         self.finish(reply, must_be_current).await

@@ -1,6 +1,6 @@
 //! Where the coordinators read metadata: the quorum, or the deterministic simulation.
 
-use super::simulated::Surroundings;
+use super::surroundings::Surroundings;
 use purlin_metadata::{Command, Image, Response, Subscription};
 use std::sync::Arc;
 

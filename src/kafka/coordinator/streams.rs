@@ -2,9 +2,9 @@
 
 pub use super::group::streams::QUICK_HEARTBEAT_MS;
 
+use super::error::Refusal;
 use super::group::streams::{Heartbeat, StreamsRequest, StreamsResponse};
 use super::groups::{GroupRequest, GroupResponse};
-use super::share::Refusal;
 use super::{Caller, Coordinators, Error};
 use purlin_base::protocol::messages::streams_group_describe::DescribedStreamsGroup;
 use purlin_base::protocol::messages::streams_group_heartbeat::{

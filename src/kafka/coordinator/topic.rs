@@ -1,6 +1,5 @@
 //! The internal topics: created on first use, with a replication factor that follows the cluster.
 
-use super::OffsetsTopic;
 use super::machine::Machine;
 use super::runtime::Runtime;
 use crate::limits::INTERNAL_REPLICAS_MAX;
@@ -37,36 +36,24 @@ pub(super) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
 
 /// How an internal topic is created.
 #[derive(Debug, Clone)]
-pub(super) struct TopicSpec {
-    pub(super) partitions: Option<i32>,
-    pub(super) replicas: Replicas,
-    pub(super) segment_bytes: i32,
-    pub(super) min_insync_replicas: Option<i32>,
+pub struct TopicSpec {
+    pub partitions: Option<i32>,
+    pub replicas: Replicas,
+    pub segment_bytes: i32,
+    pub min_insync_replicas: Option<i32>,
 }
 
 /// The replication factor of an internal topic.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Replicas {
+pub enum Replicas {
     Exactly(i16),
     /// One per node up to this number, also for nodes that join later.
     UpTo(usize),
 }
 
-impl From<&OffsetsTopic> for TopicSpec {
-    fn from(topic: &OffsetsTopic) -> Self {
-        let following = Replicas::UpTo(INTERNAL_REPLICAS_MAX);
-        Self {
-            partitions: topic.partitions,
-            replicas: topic.replication_factor.map_or(following, Replicas::Exactly),
-            segment_bytes: topic.segment_bytes,
-            min_insync_replicas: None,
-        }
-    }
-}
-
 impl<M: Machine> Runtime<M> {
     /// Creates the topic unless it exists. After an error it may exist all the same.
-    pub(super) async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
         let image = self.local.metadata.image();
         if image.topic_by_name(M::TOPIC).is_some() {
             return Ok(());

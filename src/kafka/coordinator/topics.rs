@@ -1,6 +1,6 @@
 //! The topics of an image, as the rules look at them.
 
-use super::group::{Topic, Topics, TopicsChange};
+use super::machine::{Topic, Topics, TopicsChange};
 use purlin_base::protocol::Str;
 use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};

@@ -1,6 +1,7 @@
 //! What a shard can be asked, and what it answers. One group to a request: requests that name
 //! several are taken apart and put together again by the client port.
 
+use crate::machine::Ticket;
 use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -16,10 +17,6 @@ use purlin_base::protocol::messages::offset_delete::{OffsetDeleteRequest, Offset
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupResult};
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
-
-/// Names a call whose answer may come in a later step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
 
 /// Who calls.
 #[derive(Debug, Clone, Default)]

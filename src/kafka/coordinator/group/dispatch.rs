@@ -4,11 +4,12 @@
 //! of any kind can be deleted.
 
 use super::Groups;
-use super::api::{Caller, Response, Ticket};
+use super::api::{Caller, Response};
 use super::classic::{refused, refused_sync};
 use super::record::Record;
 use super::step::Step;
 use super::table::Group;
+use crate::machine::Ticket;
 use purlin_base::protocol::messages::delete_groups::DeletedGroup;
 use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use purlin_base::protocol::messages::join_group::JoinGroupRequest;

@@ -39,6 +39,7 @@ mod memory;
 mod offsets;
 pub mod record;
 mod share;
+mod size;
 mod step;
 pub(super) mod streams;
 mod subscription;
@@ -47,15 +48,16 @@ mod table;
 mod testing;
 mod timers;
 
-pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
+pub use crate::machine::{Now, Ticket, Topic, Topics, TopicsChange};
+pub use api::{Call, Caller, FetchOffsets, Request, Response};
 pub use config::GroupConfig;
 pub(super) use offsets::OF_DELETED_TOPIC;
 pub use offsets::{CopyMode, GroupType, TopicOffsets, Unread};
 pub use record::OffsetKey as WhoseOffset;
-pub use step::{Effects, Now, Topic, Topics, TopicsChange};
+pub use size::Size;
+pub use step::Effects;
 
 use super::admission::{Addition, Shortage};
-use super::sizes::Size;
 use classic::ClassicGroups;
 use consumer::ConsumerGroups;
 pub use consumer::Pattern;

@@ -1,4 +1,4 @@
-//! Limits of the schema registry's server.
+//! Limits of the registry's stored state.
 
 /// All stored schemas, versions and settings. The leader keeps them in memory.
 pub const STORE_BYTES_MAX: usize = 512 * 1024 * 1024;

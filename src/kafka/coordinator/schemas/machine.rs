@@ -5,9 +5,7 @@ use super::changes::{self, Change, Outcome};
 use super::record::{Entry, Key, SchemaEntry, Stored};
 use super::store::Store;
 use crate::SCHEMAS_TOPIC;
-use crate::group::record::Encoded;
-use crate::group::{Now, Ticket, Topics};
-use crate::machine::{self, Access, Machine, Output, ReplayError};
+use crate::machine::{self, Access, Encoded, Machine, Now, Output, ReplayError, Ticket, Topics};
 use std::convert::Infallible;
 
 /// The one shard.

@@ -1,7 +1,7 @@
 //! The schema registry's state, in the one partition of `__purlin_schemas`.
 //!
 //! `store` holds the entries of `record`, and `changes` decides writes; both are pure. The leader's
-//! [`View`] reads and writes them. Parsing and comparing happen in `registry`, outside the shard's
+//! [`View`] reads and writes them. Parsing and comparing happen outside the shard's
 //! lock, and a registration is rejected if the state that they saw has changed.
 //!
 //! Invariants:
@@ -85,7 +85,7 @@ fn no_leader(error: super::Error) -> Error {
 
 impl Schemas {
     pub fn new(coordinators: &Coordinators) -> Self {
-        let local = coordinators.groups.local.clone();
+        let local = coordinators.local().clone();
         let spec = TopicSpec {
             partitions: Some(1),
             replicas: Replicas::UpTo(INTERNAL_REPLICAS_MAX),

@@ -4,7 +4,7 @@
 
 use super::subject::{self, Name};
 use super::{Error, code};
-use crate::group::record::Encoded;
+use crate::machine::Encoded;
 use md5::{Digest as _, Md5};
 use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};

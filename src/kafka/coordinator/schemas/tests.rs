@@ -2,7 +2,7 @@
 
 use super::machine::SchemaShard;
 use super::*;
-use crate::group::record::Encoded;
+use crate::machine::Encoded;
 use crate::machine::{Entry as LogEntry, Machine as _};
 use proptest::prelude::*;
 use purlin_schema::{Format, Level, Reference};

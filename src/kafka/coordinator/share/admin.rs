@@ -5,6 +5,7 @@
 
 use super::Shares;
 use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
+use crate::error::Refusal;
 use crate::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
 use crate::groups::{GroupRequest, GroupResponse};
 use crate::limits::GROUP_RESPONSE_BYTES_MAX;
@@ -24,25 +25,6 @@ use std::sync::Arc;
 
 /// Operations of one request that are in flight together.
 const OPERATIONS_IN_FLIGHT: usize = 1024;
-
-/// Why a request failed, as a client sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    pub code: ErrorCode,
-    pub message: Str,
-}
-
-impl Refusal {
-    pub fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
-        Self { code, message: message.into() }
-    }
-}
-
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Self {
-        Self { code, message: Str::from_static(code.message()) }
-    }
-}
 
 impl From<StateError> for Refusal {
     fn from(error: StateError) -> Self {

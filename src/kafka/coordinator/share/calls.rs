@@ -7,15 +7,14 @@ use super::Shares;
 use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
 use crate::limits::share::{LISTED_BYTES_MAX, LISTING_WAIT_MS_MAX, RETRY_MS, STEP_BYTES};
-use crate::transactions::PeerRequest;
+use crate::transactions::network::{Bounds, PeerRequest, ShareCall};
 use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use purlin_rpc::Payload;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,26 +32,6 @@ const OPERATION_MS_MAX: u64 = 5_000;
 const TOPIC_WAIT_MS: u64 = 1_000;
 /// Interval at which a call to a shard checks that its node still leads the shard.
 const LEADER_CHECK_MS: u64 = 100;
-
-/// A call to another node. Variants are only ever appended.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ShareCall {
-    Apply {
-        shard: PartitionIndex,
-        operations: Vec<Operation>,
-        reply: purlin_rpc::Reply<Option<Outcomes>>,
-    },
-    /// The share-partitions that `leader` serves.
-    List {
-        leader: NodeId,
-        reply: purlin_rpc::Reply<Vec<Listed>>,
-    },
-    Bounds(Vec<(TopicId, PartitionIndex)>, purlin_rpc::Reply<Vec<Option<Bounds>>>),
-    Backlogs(Vec<Key>, purlin_rpc::Reply<()>),
-}
-
-/// A partition's log start and high watermark.
-pub(super) type Bounds = (Offset, Offset);
 
 type Reply = oneshot::Sender<Result<Outcome, StateError>>;
 

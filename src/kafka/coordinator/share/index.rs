@@ -5,8 +5,8 @@
 
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};
-use crate::group::record::Encoded;
 use crate::limits::share::STEP_BYTES;
+use crate::machine::Encoded;
 use bytes::Bytes;
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;

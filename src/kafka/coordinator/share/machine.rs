@@ -3,15 +3,16 @@
 use super::api::{Operation, Outcome, StateError};
 use super::store::{Batch, Store};
 use crate::SHARE_STATE_TOPIC;
-use crate::group::{Now, Ticket, Topics, TopicsChange};
-use crate::machine::{Access, Entry, Machine, Output, ReplayError};
+use crate::machine::{
+    Access, Entry, Machine, Now, Output, ReplayError, Ticket, Topics, TopicsChange,
+};
 use crate::runtime::Driver;
 use futures::future::BoxFuture;
 use purlin_base::types::LeaderEpoch;
 use std::convert::Infallible;
 
 /// One result for each operation of a batch.
-pub(super) type Outcomes = Vec<Result<Outcome, StateError>>;
+pub(crate) type Outcomes = Vec<Result<Outcome, StateError>>;
 
 impl Machine for Store {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;

@@ -1,6 +1,6 @@
 //! The stored delivery state of share groups (KIP-932), in `__share_group_state`.
 //!
-//! State is sharded by group. `store` is the pure state machine, `calls` reaches it from any node,
+//! State is sharded by group. `share_state` is the pure state machine, `calls` reaches it from any node,
 //! and `admin` combines it with the membership in `coordinator::group`.
 //!
 //! Invariants:
@@ -10,18 +10,18 @@
 //!   cannot revive a deleted group.
 
 mod admin;
-mod api;
+pub(crate) mod api;
 mod backlogs;
 mod calls;
 mod index;
-mod machine;
+pub(crate) mod machine;
 mod ranges;
 mod record;
 mod store;
 #[cfg(test)]
 mod tests;
 
-pub use admin::Refusal;
+pub use crate::error::Refusal;
 pub use admin::Reset;
 pub use api::Claimed;
 pub use api::DeadLetterMark;
@@ -35,14 +35,13 @@ pub use api::StateError;
 pub use api::Token;
 pub use api::Write;
 pub(crate) use api::{Holds, Listed};
-pub(super) use calls::ShareCall;
 pub use ranges::Ranges;
 
 use super::SHARE_STATE_TOPIC;
 use super::group::Groups;
 use super::runtime::Runtime;
 use super::topic::{Replicas, TopicSpec};
-use super::transactions::Network;
+use super::transactions::network::Network;
 use api::{Operation, Outcome};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;

@@ -3,7 +3,7 @@
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
-use crate::group::record::{Encoded, versioned};
+use crate::machine::{Encoded, versioned};
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};

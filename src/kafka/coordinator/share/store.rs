@@ -10,9 +10,8 @@ use super::ranges::Ranges;
 use super::record::{
     self, Count, KeyLayout, Malformed, PageValue, RangeLayout, StateValue, read_value,
 };
-use crate::group::Topics;
-use crate::group::record::Encoded;
 use crate::limits::share::{RANGES_MAX, SHARD_BYTES_MAX, STEP_BYTES};
+use crate::machine::{Encoded, Topics};
 use bytes::Bytes;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,7 @@ use super::api::{
 };
 use super::record::{self, Count, KeyLayout, RangeLayout, StateValue};
 use super::store::{Batch, Store};
-use crate::group::record::Encoded;
-use crate::group::{Topic, Topics};
+use crate::machine::{Encoded, Topic, Topics};
 use bytes::Bytes;
 use proptest::prelude::*;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -64,7 +63,7 @@ impl Shard {
         self.apply(Operation::Initialize { group: key(0).group, topics: vec![TOPIC] }).unwrap();
     }
 
-    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::Claimed, StateError> {
+    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::api::Claimed, StateError> {
         let operation = Operation::Load { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
         match self.apply(operation)? {
             Outcome::Loaded(claimed, _) => Ok(claimed),
@@ -378,8 +377,8 @@ let mut start = 0;
     #[test]
     fn any_bytes_that_unpack_pack_again(block in prop::collection::vec(any::<u8>(), 1..100)) {
         for part in block.chunks(3).chain(block.chunks(12)) {
-            if let Some(ranges) = super::Ranges::unpack(&[&[part.len() as u8], part].concat()) {
-                prop_assert_eq!(super::Ranges::unpack(&ranges.pack()), Some(ranges));
+            if let Some(ranges) = super::ranges::Ranges::unpack(&[&[part.len() as u8], part].concat()) {
+                prop_assert_eq!(super::ranges::Ranges::unpack(&ranges.pack()), Some(ranges));
             }
         }
     }

@@ -3,11 +3,10 @@
 
 mod attempts;
 mod markers;
-mod network;
+pub(crate) mod network;
 mod pause;
 
 pub use network::Network;
-pub(crate) use network::PeerRequest;
 
 use super::group::record::Record;
 use super::group::{Groups, OF_DELETED_TOPIC};
@@ -23,13 +22,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
-use network::Enlistment;
+use network::{Enlistment, PeerRequest};
+use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use purlin_base::protocol::records::decode_records;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{
-    LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition,
+    LeaderEpoch, NodeId, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition,
 };
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_replication::partition::late::{Connection, Late};
@@ -106,6 +106,17 @@ impl Transactions {
     /// The partition whose leader coordinates `id`; `None` until the topic exists.
     pub fn partition_of(&self, id: &str) -> Option<PartitionIndex> {
         self.runtime.partition_of(id)
+    }
+
+    /// A page of the offsets in another node's shard.
+    pub(crate) async fn offsets_from(
+        &self,
+        node: NodeId,
+        shard: PartitionIndex,
+        from: OffsetsCursor,
+    ) -> Option<OffsetsPage> {
+        let request = |reply| PeerRequest::Offsets { shard, from, reply };
+        self.markers.network.as_ref()?.call(node, request).await?
     }
 
     /// The age in milliseconds at which no coordinator can still hold a transaction open.

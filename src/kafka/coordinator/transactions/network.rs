@@ -1,14 +1,14 @@
 //! Calls between the coordinators of different nodes.
 
-use super::Transactions;
 use super::attempts::Attempt;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::share::ShareCall;
-use crate::simulated::Surroundings;
+use crate::share::api::{Key, Listed, Operation};
+use crate::share::machine::Outcomes;
+use crate::surroundings::Surroundings;
 use crate::txn::Producer;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicPartition};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use purlin_replication::partition::Marker;
 use purlin_rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
 use serde::de::DeserializeOwned;
@@ -65,6 +65,26 @@ pub(crate) struct Enlistment {
     pub(super) add: bool,
     pub(super) partitions: Vec<TopicPartition>,
 }
+
+/// A call about share groups. Variants are only ever appended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ShareCall {
+    Apply {
+        shard: PartitionIndex,
+        operations: Vec<Operation>,
+        reply: Reply<Option<Outcomes>>,
+    },
+    /// The share-partitions that `leader` serves.
+    List {
+        leader: NodeId,
+        reply: Reply<Vec<Listed>>,
+    },
+    Bounds(Vec<(TopicId, PartitionIndex)>, Reply<Vec<Option<Bounds>>>),
+    Backlogs(Vec<Key>, Reply<()>),
+}
+
+/// A partition's log start and high watermark.
+pub(crate) type Bounds = (Offset, Offset);
 
 /// The route to other nodes.
 #[derive(Debug)]
@@ -131,19 +151,6 @@ impl Network {
 
 pub(super) fn unserved() -> Declined {
     Declined("the transaction call was not completed".to_owned())
-}
-
-impl Transactions {
-    /// A page of the offsets in another node's shard.
-    pub(crate) async fn offsets_from(
-        &self,
-        node: NodeId,
-        shard: PartitionIndex,
-        from: OffsetsCursor,
-    ) -> Option<OffsetsPage> {
-        let request = |reply| PeerRequest::Offsets { shard, from, reply };
-        self.markers.network.as_ref()?.call(node, request).await?
-    }
 }
 
 impl Connections {

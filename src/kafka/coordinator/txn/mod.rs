@@ -29,8 +29,7 @@ pub use api::Producer;
 pub use api::Response;
 pub(crate) use api::{Completion, Request};
 
-use super::group::{Now, Ticket, Topics};
-use super::machine::{Access, Entry, Machine, Output, ReplayError};
+use super::machine::{Access, Entry, Machine, Now, Output, ReplayError, Ticket, Topics};
 use crate::limits::GROUP_STEP_BYTES;
 use crate::limits::txn::{PARTITIONS_MAX, SHARD_BYTES_MAX};
 use connections::Connections;

@@ -4,7 +4,7 @@
 //! The key starts with its record type and the value with its version, two bytes each. A null value
 //! deletes the transactional id.
 
-use crate::group::record::{Encoded, versioned};
+use crate::machine::{Encoded, versioned};
 use bytes::Bytes;
 use layout::{Key, TopicPartitions, Value};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};

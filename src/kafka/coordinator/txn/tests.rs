@@ -1,8 +1,7 @@
 //! The state machine alone, with a clock that moves when told to.
 
 use super::*;
-use crate::group::Topic;
-use crate::group::record::Encoded;
+use crate::machine::{Encoded, Topic};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode as E;
 use purlin_base::types::{

@@ -2,7 +2,7 @@
 
 use super::record::{State, Transaction};
 use super::{Operation, Producer, Response, Step, TxnShard};
-use crate::group::Topics;
+use crate::machine::Topics;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};

@@ -3,7 +3,7 @@
 use super::member::{Member, protocols, requested_bytes};
 use super::state::Returned;
 use super::{ClassicGroups, State, classic_group};
-use crate::group::api::{Caller, Response, Ticket};
+use crate::group::api::{Caller, Response};
 use crate::group::record::{ClassicProtocol, Record};
 use crate::group::step::Step;
 use crate::group::table::Group;
@@ -11,6 +11,7 @@ use crate::group::timers::Timer;
 use crate::limits::{
     GROUP_MEMBERS_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
 };
+use crate::machine::Ticket;
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 

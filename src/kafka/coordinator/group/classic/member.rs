@@ -1,7 +1,8 @@
 //! One member of a classic group.
 
-use crate::group::api::{Caller, Ticket};
+use crate::group::api::Caller;
 use crate::group::record::{ClassicMemberValue, ClassicProtocol};
+use crate::machine::Ticket;
 use bytes::Bytes;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};

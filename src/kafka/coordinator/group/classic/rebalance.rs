@@ -4,10 +4,11 @@ use super::join::refused;
 use super::member::Member;
 use super::state::FirstRebalance;
 use super::{ClassicGroups, State, classic_group};
-use crate::group::api::{Response, Ticket};
+use crate::group::api::Response;
 use crate::group::record::Record;
 use crate::group::step::Step;
 use crate::group::timers::Timer;
+use crate::machine::Ticket;
 use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
 use purlin_base::protocol::{ErrorCode, Str};
 

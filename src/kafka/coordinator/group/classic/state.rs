@@ -2,9 +2,9 @@
 
 use super::member::Member;
 use crate::group::Topics;
-use crate::group::api::Ticket;
 use crate::group::record::{ClassicGroupValue, ClassicMemberValue, ClassicProtocol};
 use crate::group::subscription::{CONSUMER, Subscription};
+use crate::machine::Ticket;
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::join_group::{JoinGroupMember, JoinGroupResponse};

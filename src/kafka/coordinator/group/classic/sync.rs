@@ -1,11 +1,12 @@
 //! SyncGroup: the leader says who gets what, and everybody fetches it.
 
 use super::{ClassicGroup, ClassicGroups, State, classic_group};
-use crate::group::api::{Response, Ticket};
+use crate::group::api::Response;
 use crate::group::record::Record;
 use crate::group::step::Step;
 use crate::group::timers::Timer;
 use crate::limits::{GROUP_ASSIGNMENTS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
+use crate::machine::Ticket;
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::sync_group::{

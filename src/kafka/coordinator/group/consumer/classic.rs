@@ -9,15 +9,16 @@ use super::heartbeat::Entry;
 use super::member::{Member, State};
 use super::partitions::{Partition, Partitions};
 use super::state::ConsumerGroup;
-use crate::group::api::{Caller, Response, Ticket};
+use crate::group::api::{Caller, Response};
 use crate::group::classic::{MEMBER_ID_REQUIRED_FROM, new_member_id};
 use crate::group::record::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicProtocol, MemberValue, Record,
 };
-use crate::group::step::{Step, Topics};
+use crate::group::step::Step;
 use crate::group::subscription::{self, Assignment, CONSUMER, Subscription};
 use crate::group::table::Group;
 use crate::group::timers::Timer;
+use crate::machine::{Ticket, Topics};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};

@@ -4,8 +4,9 @@ use super::ConsumerGroups;
 use super::member::Member;
 use super::partitions::{Partitions, by_topic};
 use crate::group::api::{Response, no_group};
-use crate::group::step::{Step, Topics};
+use crate::group::step::Step;
 use crate::group::table::Group;
+use crate::machine::Topics;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::consumer_group_describe::{

@@ -17,11 +17,12 @@ use crate::group::classic::{ClassicGroup, Member as ClassicMember};
 use crate::group::record::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicMemberValue, MemberValue, Record, TargetValue,
 };
-use crate::group::step::{Step, Topics};
+use crate::group::step::Step;
 use crate::group::subscription::{Assignment, CONSUMER, Subscription};
 use crate::group::table::Group;
 use crate::group::timers::Timer;
 use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX};
+use crate::machine::Topics;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::join_group::JoinGroupResponse;
 use purlin_base::protocol::messages::sync_group::SyncGroupResponse;

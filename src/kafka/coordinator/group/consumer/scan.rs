@@ -3,8 +3,8 @@
 use super::Viewer;
 use super::pattern::Pattern;
 use super::state::ConsumerGroup;
-use crate::group::step::Topics;
 use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
+use crate::machine::Topics;
 use purlin_base::protocol::Str;
 
 /// Bytes of the names that the patterns of a group stand for; names beyond are left out.

@@ -8,7 +8,8 @@ use crate::group::GroupConfig;
 use crate::group::record::{
     ConsumerGroupValue, MemberValue, Record, TargetMemberValue, TargetValue,
 };
-use crate::group::step::{Step, Topic, Topics};
+use crate::group::step::Step;
+use crate::machine::{Topic, Topics};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::hash::fnv1a;

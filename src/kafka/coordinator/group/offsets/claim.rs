@@ -9,7 +9,7 @@
 
 use super::{Offsets, may_be_same};
 use crate::group::record::OffsetKey;
-use crate::group::step::Topic;
+use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
 use purlin_base::types::PartitionIndex;
 use std::cmp::Ordering;

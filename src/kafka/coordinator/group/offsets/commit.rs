@@ -7,9 +7,10 @@ use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
 use crate::group::Groups;
 use crate::group::api::Response;
 use crate::group::record::Record;
-use crate::group::step::{Step, Topic};
+use crate::group::step::Step;
 use crate::group::table::Group;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
+use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResult,

@@ -1,12 +1,13 @@
 //! Offsets that a mirror copies. They never replace those that a client committed here.
 
 use super::super::record::{OffsetKey, OffsetValue, Record};
-use super::super::step::{Step, Topic};
+use super::super::step::Step;
 use super::super::{Effects, Groups, Now, Topics};
 use super::store::Author;
 use crate::group::handover::{Origin, RECENT_MS};
 use crate::group::table::Group;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
+use crate::machine::Topic;
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;

@@ -10,9 +10,10 @@
 use super::store::Committed;
 use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
 use crate::group::record::Record;
-use crate::group::step::{Now, Step};
+use crate::group::step::Step;
 use crate::group::table::GroupTable;
 use crate::group::{Effects, Groups, Topics};
+use crate::machine::Now;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitTopicResult;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};

@@ -13,16 +13,18 @@ pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 
+pub use crate::machine::Encoded;
 pub use layout::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicMemberValue, ClassicProtocol,
     ConsumerGroupValue, CurrentMemberValue, MemberValue, OffsetValue, PatternValue,
     TargetMemberValue, TargetValue, TopicPartitions,
 };
 
+use crate::machine::versioned;
 use bytes::Bytes;
 use layout::{GroupKey, GroupMemberKey, GroupPatternKey, OffsetKeyLayout};
 use purlin_base::protocol::primitives::DecodeError;
-use purlin_base::protocol::{Message, Reader, Str, Writer};
+use purlin_base::protocol::{Message, Reader, Str};
 use purlin_base::types::PartitionIndex;
 
 /// Whose offset it is.
@@ -105,15 +107,6 @@ pub enum Record {
     },
 }
 
-/// A record as bytes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Encoded {
-    /// The key.
-    pub key: Bytes,
-    /// The value, or nothing.
-    pub value: Option<Bytes>,
-}
-
 impl Encoded {
     /// Whether this is a committed offset, which can be told without decoding.
     pub(crate) fn is_offset(&self) -> bool {
@@ -132,13 +125,6 @@ mod kind {
     pub(super) const TARGET_MEMBER: i16 = 7;
     pub(super) const CURRENT_MEMBER: i16 = 8;
     pub(super) const PATTERN: i16 = 16;
-}
-
-pub(crate) fn versioned(version: i16, message: &impl Message) -> Bytes {
-    let mut writer = Writer::new();
-    writer.put(&version.to_be_bytes());
-    message.encode(&mut writer, version);
-    writer.into_bytes()
 }
 
 /// A value in the version that is written.

@@ -1,10 +1,10 @@
 //! A share group's stored membership, which only replayed records change.
 
 use super::assignor::Assignment;
+use crate::group::Size;
 use crate::group::memory::free_if_empty;
 use crate::group::record::TopicPartitions;
 use crate::group::record::share::ShareMemberValue;
-use crate::sizes::Size;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::{PartitionIndex, TopicId};

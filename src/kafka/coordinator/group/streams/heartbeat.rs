@@ -10,9 +10,9 @@ use super::member::{EPOCH_AWAY, EPOCH_JOIN};
 use super::tasks::{Role, Tasks, from_wire, to_wire};
 use super::topology::{self, condition};
 use super::{StreamsResponse, describe};
+use crate::error::Refusal;
 use crate::group::Caller;
 use crate::group::record::streams::{MemberValue, StreamsRecord, TopologyValue};
-use crate::share::Refusal;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::streams_group_heartbeat::{
     Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, status,

@@ -9,10 +9,11 @@ mod static_members;
 mod timing;
 
 use super::ClassicGroup;
-use crate::group::api::{Caller, Request, Response, Ticket};
+use crate::group::api::{Caller, Request, Response};
 use crate::group::subscription::Subscription;
 use crate::group::testing::Script;
 use crate::group::{Group, GroupConfig};
+use crate::machine::Ticket;
 use bytes::Bytes;
 use purlin_base::protocol::messages::describe_groups::DescribedGroup;
 use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;

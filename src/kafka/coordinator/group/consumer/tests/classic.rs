@@ -2,8 +2,9 @@
 //! cooperatively, and has in its hands what it was given and has not given up.
 
 use super::*;
-use crate::group::api::{Caller, Ticket};
+use crate::group::api::Caller;
 use crate::group::subscription::{Assignment, CONSUMER, Partitions, Subscription};
+use crate::machine::Ticket;
 use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
 use purlin_base::protocol::messages::join_group::{
     JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
