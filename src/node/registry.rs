@@ -4,10 +4,9 @@ use super::Error;
 use super::listeners::Listeners;
 use super::tasks::Task;
 use super::web_ports::{REGISTRY, refresh};
-use purlin_base::env::spawn;
 use purlin_broker::handles::Handles;
 use purlin_http_server::Guard;
-use purlin_registry::{Registry, Url, http};
+use purlin_registry::{Port, Registry, Url};
 use purlin_security::trust::Trust;
 use purlin_settings::broker;
 use purlin_settings::config::{HostPort, NodeConfig};
@@ -29,7 +28,6 @@ pub(super) fn launch(
     trust: Option<Arc<Trust>>,
     listeners: &mut Listeners,
 ) -> Result<(Running, Task), Error> {
-    let shutdown = handles.stop.clone();
     let port = match listeners.registry.take() {
         Some(port) => {
             let guard = REGISTRY.guard(config, listeners, trust.as_deref(), port.address)?;
@@ -38,22 +36,13 @@ pub(super) fn launch(
         None => None,
     };
     let address = port.as_ref().map(|(port, _)| port.address);
-    let url = port.as_ref().map(|(port, guard)| url(config, port.address, guard));
-    let registry = Arc::new(Registry::new(Arc::clone(handles), url));
-    let own = Arc::clone(&registry);
-    let task = spawn::spawn("schema registry", async move {
-        let serving = async {
-            let Some((port, guard)) = port else { return };
-            let acceptor = guard.tls.clone();
-            let mut shutdown = shutdown.clone();
-            tokio::select! {
-                () = http::serve(Arc::clone(&own), port.socket, guard) => {}
-                () = shutdown.wait() => {}
-                () = refresh(acceptor) => {}
-            }
-        };
-        tokio::join!(own.oversee(shutdown.clone()), serving);
+    let port = port.map(|(listener, guard)| Port {
+        url: url(config, listener.address, &guard),
+        refresh: Box::pin(refresh(guard.tls.clone())),
+        socket: listener.socket,
+        guard,
     });
+    let (registry, task) = purlin_registry::start(handles, port);
     Ok((Running { registry, address }, task))
 }
 

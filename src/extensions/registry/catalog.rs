@@ -3,9 +3,10 @@
 
 use super::Registry;
 use super::access::Caller;
-use super::forward::Call;
-use super::leader::from_json;
-use super::route::Needs;
+use super::body::{from_json, reply};
+use super::call::Call;
+use super::route::{Needs, Route};
+use crate::limits::REQUEST_MS_MAX;
 use purlin_admin_api::registry::{Reply, Request};
 use purlin_coordinator::limits::backup::CATALOG_CALL_MS;
 use purlin_coordinator::schemas::Error;
@@ -24,25 +25,26 @@ impl Registry {
     /// Serves a request of one of this node's mirrors.
     pub async fn serve_own(&self, request: Request) -> Reply {
         let result = async {
-            let needs = super::Route::parse(&request.method, &request.path)?.needs();
-            let deadline = Instant::now() + Duration::from_millis(super::REQUEST_MS_MAX);
-            self.on_leader(Call::Api { caller: Caller::node(), request }, needs, deadline)
+            let needs = Route::parse(&request.method, &request.path)?.needs();
+            let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
+            self.forwarder
+                .on_leader(Call::Api { caller: Caller::node(), request }, needs, deadline)
                 .await?
                 .into_body()
         };
-        super::reply(result.await)
+        reply(result.await)
     }
 
     /// Every entry, as a backup saves it.
     pub async fn entries(&self) -> Result<Vec<Value>, Error> {
         let mut entries = Vec::new();
-        let mut next = self.has_topic().then_some(0);
+        let mut next = self.forwarder.has_topic().then_some(0);
         while let Some(after) = next {
             let path = format!("/purlin/v1/export?after={after}");
             let request = Request { method: "GET".to_owned(), path, body: String::new() };
             let call = Call::Api { caller: Caller::node(), request };
             let deadline = Instant::now() + Duration::from_millis(CATALOG_CALL_MS);
-            let body = self.on_leader(call, Needs::Read, deadline).await?.into_body()?;
+            let body = self.forwarder.on_leader(call, Needs::Read, deadline).await?.into_body()?;
             let page: Page = from_json(&body)?;
             entries.extend(page.entries);
             next = page.next.filter(|next| *next > after);

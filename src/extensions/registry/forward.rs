@@ -1,19 +1,18 @@
 //! Takes a call to the leader of `__purlin_schemas`, and retries it through a failover.
 
-use super::Registry;
-use super::access::Caller;
-use super::route::Needs;
-use super::validation::{Found, Lookup};
+use crate::body::timed_out;
+use crate::call::{Call, ForwardResponse};
+use crate::leader::execute;
 use crate::limits::{CALLS_MAX, REQUEST_MS_MAX, RETRY_MS};
-use futures::future::BoxFuture;
-use purlin_admin_api::registry::Request;
+use crate::route::Needs;
+use crate::work::Work;
 use purlin_base::env::spawn;
 use purlin_base::env::turns::Turns;
 use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_broker::handles::Handles;
 use purlin_coordinator::SCHEMAS_TOPIC;
-use purlin_coordinator::schemas::{Error, View, code};
+use purlin_coordinator::schemas::{Error, Schemas, View, code};
 use purlin_rpc::{Declined, Message, Payload, Reply, Service};
-use purlin_security::access::TokenGroups;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,46 +20,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// The check that this node's metadata is current, while it lacks the topic.
 const CATCH_UP_MS_MAX: u64 = 2_000;
-
-/// A call to the leader. Variants are only ever appended.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Call {
-    Api {
-        caller: Caller,
-        request: Request,
-    },
-    Lookup(Lookup),
-    /// From a node that applies the ACLs of groups.
-    ApiWithGroups {
-        caller: Caller,
-        request: Request,
-        groups: TokenGroups,
-    },
-}
-
-impl Call {
-    pub(super) fn api(caller: Caller, request: Request) -> Self {
-        match caller.groups.clone() {
-            Some(groups) => Self::ApiWithGroups { caller, request, groups },
-            None => Self::Api { caller, request },
-        }
-    }
-
-    /// Gives a caller that has come from another node its groups back.
-    fn received(mut self) -> Self {
-        if let Self::ApiWithGroups { caller, groups, .. } = &mut self {
-            caller.groups = Some(groups.clone());
-        }
-        self
-    }
-
-    fn user(&self) -> &str {
-        match self {
-            Self::Api { caller, .. } | Self::ApiWithGroups { caller, .. } => caller.user(),
-            Self::Lookup(_) => "",
-        }
-    }
-}
 
 #[derive(Serialize, Deserialize)]
 struct Forwarded<C>(C, Reply<Result<ForwardResponse, Error>>);
@@ -73,32 +32,6 @@ impl Message for Forwarded<&Call> {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ForwardResponse {
-    Body(String),
-    Found(Found),
-}
-
-impl ForwardResponse {
-    pub(super) fn into_body(self) -> Result<String, Error> {
-        let Self::Body(body) = self else { return Err(out_of_kind()) };
-        Ok(body)
-    }
-
-    pub(super) fn into_found(self) -> Result<Found, Error> {
-        let Self::Found(found) = self else { return Err(out_of_kind()) };
-        Ok(found)
-    }
-}
-
-fn out_of_kind() -> Error {
-    Error::new(code::FORWARDING, "The registry's leader answered another call.")
-}
-
-pub(super) fn timed_out() -> Error {
-    Error::new(code::TIMEOUT, "The registry did not answer in time; see `purlin cluster health`.")
-}
-
 fn no_leader(cause: impl std::fmt::Display) -> Error {
     let message = format!("The registry is unavailable: {cause}; see `purlin cluster health`.");
     Error::new(code::NO_LEADER, message)
@@ -106,7 +39,7 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
 
 /// The calls that are in flight: for reads, lookups and writes.
 #[derive(Debug)]
-pub(super) struct Slots([Turns; 3]);
+struct Slots([Turns; 3]);
 
 impl Default for Slots {
     fn default() -> Self {
@@ -114,7 +47,24 @@ impl Default for Slots {
     }
 }
 
-impl Registry {
+/// A node's way to the registry's leader, which may be the node itself.
+#[derive(Debug)]
+pub(super) struct Forwarder {
+    host: Arc<Handles>,
+    schemas: Arc<Schemas>,
+    work: Arc<Work>,
+    slots: Slots,
+}
+
+impl Forwarder {
+    pub(super) fn new(host: Arc<Handles>, schemas: Arc<Schemas>, work: Arc<Work>) -> Self {
+        Self { host, schemas, work, slots: Slots::default() }
+    }
+
+    pub(super) fn has_topic(&self) -> bool {
+        self.host.metadata.image().topic_by_name(SCHEMAS_TOPIC).is_some()
+    }
+
     /// Runs a call on the leader.
     pub(super) async fn on_leader(
         &self,
@@ -158,13 +108,14 @@ impl Registry {
         }
         if !self.has_topic() {
             if matches!(needs, Needs::Read | Needs::Lookup) {
-                return self.execute(&View::EMPTY, call, deadline).await;
+                return execute(&self.host, &self.work, &View::EMPTY, call, deadline).await;
             }
             self.schemas.ensure_topic().await.map_err(no_leader)?;
         }
         let leader = self.leader().ok_or_else(|| no_leader("its topic has no leader"))?;
         if leader == self.host.node {
-            return self.execute(&self.schemas.view().await?, call, deadline).await;
+            return execute(&self.host, &self.work, &self.schemas.view().await?, call, deadline)
+                .await;
         }
         let request = purlin_rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
@@ -204,17 +155,15 @@ impl Registry {
     }
 
     /// Serves another node's call.
-    pub fn serve_peer(self: &Arc<Self>, call: Payload) -> BoxFuture<'_, Result<Payload, Declined>> {
-        Box::pin(self.serve_peer_unboxed(call))
-    }
-
-    async fn serve_peer_unboxed(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
+    pub(super) async fn serve_peer(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
         let this = Arc::clone(self);
         let Forwarded::<Call>(call, reply) = call.decode()?;
         let call = call.received();
         let serving = spawn::run_on(self.host.peers.data(), "registry call", async move {
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
-            let work = async { this.execute(&this.schemas.view().await?, &call, deadline).await };
+            let work = async {
+                execute(&this.host, &this.work, &this.schemas.view().await?, &call, deadline).await
+            };
             timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()))
         });
         // Declining would claim that nothing was done.

@@ -1,50 +1,65 @@
 //! The schema registry: Confluent's REST API, and the validation of produced records.
 //!
 //! ```text
-//! http, or the Kafka port → route → access → forward → the leader: read, register, settings, transfer
+//! http, or the Kafka port → route → access → forward → leader → task → state
 //! ```
 //!
 //! The node that receives a request authorises and audits it. The leader of `__purlin_schemas`
 //! answers it, so every node gives the same answer. Only `validation` keeps a cache.
 //!
+//! [`start`] is the entry point.
+//!
 //! Invariant: parsing and comparing run on the blocking pool, a few at a time, without a lock.
 
 mod access;
+mod body;
+mod bundle;
+mod call;
 mod catalog;
 mod forward;
-pub mod http;
+mod health;
+mod http;
+mod launch;
 mod leader;
 mod limits;
+mod lookup;
 mod read;
 mod register;
 mod route;
 mod settings;
 mod status;
+mod task;
 mod transfer;
 mod validation;
+mod work;
+
+pub use launch::{Port, start};
 
 use crate::limits::{BODY_BYTES_MAX, REQUEST_MS_MAX};
 use access::{Audit, Caller};
-use forward::Call;
+use body::{body_too_large, reply, to_json};
+use call::{Call, ForwardResponse};
+use forward::Forwarder;
 use futures::future::BoxFuture;
 use purlin_admin_api::registry::{NOT_ENABLED, Reply, Request};
-use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::TopicPartition;
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::{self, Rejection};
-use purlin_coordinator::SCHEMAS_TOPIC;
 use purlin_coordinator::schemas::{Error, Schemas, code};
 use purlin_http_server::Responses;
 use purlin_metadata::state::configs::advertised;
 use purlin_metadata::state::configs::validation::Validation;
+use purlin_rpc::{Declined, Payload};
 use purlin_schema::Format;
 use purlin_security::access::{Policy, Session};
 use route::{Op, Probe, Route};
-use serde::Serialize;
 use serde_json::json;
+use status::Status;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use validation::Validator;
+use work::Work;
 
 /// One node's part of the registry. Every node has one, with or without an HTTP port.
 #[derive(Debug)]
@@ -53,11 +68,10 @@ pub struct Registry {
     policy: Policy,
     /// `None` without `--schema-registry`.
     url: Option<Url>,
-    schemas: Schemas,
-    slots: forward::Slots,
-    work: leader::Work,
-    validator: validation::Validator,
-    status: status::Status,
+    schemas: Arc<Schemas>,
+    forwarder: Arc<Forwarder>,
+    validator: Validator,
+    status: Arc<Status>,
     /// Those of its HTTP port.
     responses: Responses,
 }
@@ -73,44 +87,35 @@ pub enum Url {
     },
 }
 
-fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("invariant: plain data encodes")
-}
-
-fn reply(result: Result<String, Error>) -> Reply {
-    match result {
-        Ok(body) => Reply { status: 200, body },
-        Err(error) => Reply { status: error.status(), body: to_json(&error) },
-    }
-}
-
 impl Registry {
-    pub fn new(host: Arc<Handles>, url: Option<Url>) -> Self {
+    fn new(host: Arc<Handles>, url: Option<Url>) -> Self {
+        let schemas = Arc::new(Schemas::new(&host.coordinators));
+        let work = Arc::new(Work::default());
+        let status = Arc::new(Status::default());
+        let forwarder =
+            Arc::new(Forwarder::new(Arc::clone(&host), Arc::clone(&schemas), Arc::clone(&work)));
+        let validator =
+            Validator::new(Arc::clone(&host), Arc::clone(&forwarder), work, Arc::clone(&status));
         Self {
             policy: host.config.access_policy(),
             url,
-            schemas: Schemas::new(&host.coordinators),
+            schemas,
             responses: Responses::new(host.config.memory_budget()),
             host,
-            slots: forward::Slots::default(),
-            work: leader::Work::default(),
-            validator: validation::Validator::default(),
-            status: status::Status::default(),
+            forwarder,
+            validator,
+            status,
         }
     }
 
-    /// Loads the schemas whenever this node leads their partition, until the shutdown.
-    pub async fn oversee(&self, shutdown: Shutdown) {
-        self.schemas.oversee(shutdown).await;
+    /// Serves another node's call.
+    pub fn serve_peer(&self, call: Payload) -> BoxFuture<'_, Result<Payload, Declined>> {
+        Box::pin(self.forwarder.serve_peer(call))
     }
 
     /// The memory that is charged for the responses of its HTTP port.
     pub fn response_bytes(&self) -> usize {
         self.responses.held()
-    }
-
-    fn has_topic(&self) -> bool {
-        self.host.metadata.image().topic_by_name(SCHEMAS_TOPIC).is_some()
     }
 
     /// Answers a client's request.
@@ -122,7 +127,7 @@ impl Registry {
 
     async fn serve_request(&self, session: &Session, request: Request) -> Result<String, Error> {
         let route = Route::parse(&request.method, &request.path)?;
-        let is_enabled = self.url.is_some() || self.has_topic();
+        let is_enabled = self.url.is_some() || self.forwarder.has_topic();
         if !is_enabled && !matches!(route.op, Op::Export | Op::Import | Op::Probe(Probe::Url)) {
             let message = "This node has no schema registry; start it with --schema-registry.";
             return Err(Error::new(NOT_ENABLED, message));
@@ -141,8 +146,8 @@ impl Registry {
         let audit = Audit::begin(session, &route);
         let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
         let call = Call::api(caller, request);
-        let result = self.on_leader(call, route.needs(), deadline).await;
-        let result = result.and_then(forward::ForwardResponse::into_body);
+        let result = self.forwarder.on_leader(call, route.needs(), deadline).await;
+        let result = result.and_then(ForwardResponse::into_body);
         // A user's own costly requests can time out on a registry that works.
         if !(self.policy.restricts(&session.principal)
             && result.as_ref().is_err_and(|error| error.code == code::TIMEOUT))
@@ -155,10 +160,10 @@ impl Registry {
 
     /// A backup must also work without a quorum, and on a cluster that never had a registry.
     async fn has_nothing_to_export(&self) -> bool {
-        if !self.has_topic() {
-            let _ = self.catch_up().await;
+        if !self.forwarder.has_topic() {
+            let _ = self.forwarder.catch_up().await;
         }
-        !self.has_topic()
+        !self.forwarder.has_topic()
     }
 
     fn probe(&self, probe: Probe, session: &Session) -> String {
@@ -191,10 +196,6 @@ impl Registry {
     }
 }
 
-fn body_too_large() -> Error {
-    Error::new(code::TOO_LARGE, format!("The request has more than {BODY_BYTES_MAX} bytes."))
-}
-
 impl kafka::Registry for Registry {
     fn call<'a>(&'a self, session: &'a Session, request: Request) -> BoxFuture<'a, Reply> {
         Box::pin(self.serve(session, request))
@@ -207,6 +208,6 @@ impl kafka::Registry for Registry {
         batch: &'a [u8],
         decoder: kafka::Decoder<'a>,
     ) -> BoxFuture<'a, Result<(), Rejection>> {
-        Box::pin(self.validate_batch(partition, rules, batch, decoder))
+        Box::pin(self.validator.validate_batch(partition, rules, batch, decoder))
     }
 }

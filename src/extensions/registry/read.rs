@@ -1,10 +1,11 @@
 //! Schemas, versions and listings.
 
-use super::access::Rights;
-use super::leader::{Bundle, Task, response_too_large};
-use super::route::{Listing, Route};
-use super::to_json;
+use super::task::Task;
+use crate::access::Rights;
+use crate::body::{response_too_large, to_json};
+use crate::bundle::Bundle;
 use crate::limits::RESPONSE_BYTES_MAX;
+use crate::route::{Listing, Route};
 use purlin_base::ordered::CollectTree as _;
 use purlin_coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
 use purlin_coordinator::schemas::{

@@ -1,10 +1,11 @@
 //! Requests that carry a schema: registration, look-up and compatibility tests.
 
-use super::forward::timed_out;
-use super::leader::{Bundle, Task, from_json};
 use super::read::{Item, no_schema};
-use super::route::Op;
+use super::task::Task;
+use crate::body::{from_json, timed_out};
+use crate::bundle::Bundle;
 use crate::limits::MESSAGES_MAX;
+use crate::route::Op;
 use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
 use purlin_coordinator::schemas::subject::{Name, context_of, qualify};
 use purlin_coordinator::schemas::{

@@ -1,8 +1,8 @@
 //! `/config` and `/mode`.
 
-use super::leader::{Task, from_json};
-use super::route::Verb;
-use super::to_json;
+use super::task::Task;
+use crate::body::{from_json, to_json};
+use crate::route::Verb;
 use purlin_coordinator::schemas::subject::Name;
 use purlin_coordinator::schemas::{Change, Config, Error, Mode, Store, code};
 use purlin_schema::{Level, Policy};

@@ -3,8 +3,8 @@
 //! Entries are listed in the order of their creation. So each follows all that it depends on, also
 //! if the registry changes between two pages.
 
-use super::leader::{Task, from_json};
-use super::to_json;
+use super::task::Task;
+use crate::body::{from_json, to_json};
 use purlin_coordinator::limits::registry::ENTRIES_PER_STEP_MAX;
 use purlin_coordinator::schemas::{Change, Entry, Error, Outcome, code};
 use serde::{Deserialize, Serialize};

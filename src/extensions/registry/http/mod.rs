@@ -1,7 +1,8 @@
 //! The registry's HTTP port.
 
+use super::Registry;
+use super::body::{body_too_large, reply};
 use super::route::{Op, Route};
-use super::{Registry, body_too_large, reply};
 use crate::limits::{BODY_BYTES_MAX, COMPUTATIONS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX};
 use axum::Router;
 use axum::body::to_bytes;
@@ -52,7 +53,11 @@ const LIMITS: Limits = Limits {
 };
 
 /// Serves the port until it is dropped.
-pub fn serve(registry: Arc<Registry>, socket: TcpListener, guard: Guard) -> BoxFuture<'static, ()> {
+pub(super) fn serve(
+    registry: Arc<Registry>,
+    socket: TcpListener,
+    guard: Guard,
+) -> BoxFuture<'static, ()> {
     let tls = guard.to_tls(USE_HTTPS);
     let listings = Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX);
     let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX), listings });

@@ -6,17 +6,20 @@
 mod cache;
 mod scan;
 
-pub(super) use cache::{Found, Lookup, find};
-
-use super::Registry;
-use super::forward::{Call, timed_out};
-use super::route::Needs;
+use crate::body::timed_out;
+use crate::call::Call;
+use crate::forward::Forwarder;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::lookup::{Found, Lookup};
+use crate::route::Needs;
+use crate::status::Status;
+use crate::work::Work;
 use cache::{Cache, Known};
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::usage;
 use purlin_base::protocol::records::{BatchError, BatchHeader, unpack_records};
 use purlin_base::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
+use purlin_broker::handles::Handles;
 use purlin_broker::kafka::{Decoder, Rejection};
 use purlin_broker::limits::BATCH_CPU_MS_MAX;
 use purlin_coordinator::schemas::Error;
@@ -28,7 +31,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-
 use tokio::time::Instant;
 
 /// How long a batch waits for the registry before its producer is told to retry.
@@ -45,10 +47,13 @@ const POSTPONED_MAX: usize = 10_000;
 type Writer = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);
 
 /// A node's state for validation.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Validator {
+    host: Arc<Handles>,
+    forwarder: Arc<Forwarder>,
+    work: Arc<Work>,
+    status: Arc<Status>,
     cache: Cache,
-
     /// The first sequence that a producer was told to send again. A log accepts any sequence from
     /// a producer that is new to it, so a later batch with a known id could overtake that one.
     postponed: Mutex<BTreeMap<Writer, i32>>,
@@ -56,7 +61,24 @@ pub(super) struct Validator {
     paused: Mutex<Option<(Instant, Error)>>,
 }
 
-impl Registry {
+impl Validator {
+    pub(super) fn new(
+        host: Arc<Handles>,
+        forwarder: Arc<Forwarder>,
+        work: Arc<Work>,
+        status: Arc<Status>,
+    ) -> Self {
+        Self {
+            host,
+            forwarder,
+            work,
+            status,
+            cache: Cache::default(),
+            postponed: Mutex::default(),
+            paused: Mutex::default(),
+        }
+    }
+
     pub(super) async fn validate_batch(
         &self,
         partition: &TopicPartition,
@@ -73,7 +95,7 @@ impl Registry {
         };
         let sequence = header.base_sequence.0;
         let awaited = {
-            let postponed = self.validator.postponed.lock();
+            let postponed = self.postponed.lock();
             if postponed.is_empty() { None } else { postponed.get(&writer()).copied() }
         };
         let result = match awaited {
@@ -93,13 +115,13 @@ impl Registry {
             && header.has_producer()
             && !header.has_idempotency_key()
         {
-            let mut postponed = self.validator.postponed.lock();
+            let mut postponed = self.postponed.lock();
             if postponed.len() >= POSTPONED_MAX {
                 postponed.pop_first();
             }
             postponed.insert(writer(), awaited.map_or(sequence, |first| first.min(sequence)));
         } else if awaited == Some(sequence) {
-            self.validator.postponed.lock().remove(&writer());
+            self.postponed.lock().remove(&writer());
         }
         result
     }
@@ -113,7 +135,7 @@ impl Registry {
     ) -> Result<(), Rejection> {
         let is_heavy = rules.is_full
             || BatchHeader::parse(batch).is_ok_and(|header| Incoming::is_slow_to_read(&header));
-        let mut scan = Scan::new(partition.topic.as_str(), rules, &self.validator.cache);
+        let mut scan = Scan::new(partition.topic.as_str(), rules, &self.cache);
         let mut deadline = None;
         loop {
             let mut walk = |bytes: usize| {
@@ -161,7 +183,7 @@ impl Registry {
         deadline: Instant,
     ) -> Result<Arc<Known>, Error> {
         let Missing { lookup, stale, .. } = missing;
-        let cache = &self.validator.cache;
+        let cache = &self.cache;
         let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
         let requested =
             Lookup { wants_schema: lookup.wants_schema && stale.is_none(), ..lookup.clone() };
@@ -175,7 +197,7 @@ impl Registry {
             (Err(error), _) if error.status() >= 500 => {
                 self.status.note(Some(&error));
                 let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
-                self.validator.paused.lock().get_or_insert((until, error.clone()));
+                self.paused.lock().get_or_insert((until, error.clone()));
                 return Err(error);
             }
             (Err(error), _) => {
@@ -199,7 +221,7 @@ impl Registry {
 
     async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
         {
-            let mut paused = self.validator.paused.lock();
+            let mut paused = self.paused.lock();
             paused.take_if(|(until, _)| *until <= Instant::now());
             if let Some((_, error)) = &*paused {
                 return Err(error.clone());
@@ -208,6 +230,6 @@ impl Registry {
         if Instant::now() >= deadline {
             return Err(timed_out());
         }
-        self.on_leader(Call::Lookup(lookup), Needs::Lookup, deadline).await?.into_found()
+        self.forwarder.on_leader(Call::Lookup(lookup), Needs::Lookup, deadline).await?.into_found()
     }
 }

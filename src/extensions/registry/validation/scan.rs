@@ -1,6 +1,7 @@
 //! One pass over a batch's records, without waiting for anything.
 
-use super::cache::{Cache, Known, Lookup, Subjects};
+use super::cache::{Cache, Known};
+use crate::lookup::{Lookup, Subjects};
 use purlin_base::protocol::records::{BatchError, RecordView};
 use purlin_metadata::state::configs::validation::{SubjectStrategy, Validation};
 use purlin_schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, WorkBudget};

@@ -1,0 +1,48 @@
+//! A schema together with its references, so that it can be parsed outside the shard's lock.
+
+use purlin_coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
+use purlin_coordinator::schemas::{Content, Error, Referenced, Store};
+use purlin_schema::{Reference, Schema};
+use std::sync::Arc;
+
+/// A schema with all that it refers to, ready to be parsed without the store.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub(super) struct Bundle {
+    pub(super) context: Name,
+    pub(super) content: Arc<Content>,
+    pub(super) referenced: Referenced,
+}
+
+impl Bundle {
+    pub(super) fn new(store: &Store, context: &str, content: Arc<Content>) -> Result<Self, Error> {
+        let referenced = store.referenced(context, &content.references)?;
+        Ok(Self { context: context.into(), content, referenced })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.referenced.values().chain([&self.content]).map(|content| content.bytes()).sum()
+    }
+
+    /// Parses a schema that a registry has accepted before.
+    pub(super) fn parse(&self) -> Result<Schema, Error> {
+        self.parse_as(false)
+    }
+
+    pub(super) fn parse_as(&self, is_new: bool) -> Result<Schema, Error> {
+        let lookup = |reference: &Reference| {
+            let key = (qualify(&self.context, &reference.subject), reference.version);
+            let mut source = self.referenced.get(&key)?.source();
+            // Its own references are relative to its own context.
+            let context = context_of(&key.0);
+            for nested in source.references.iter_mut().filter(|_| context != &*self.context) {
+                if split_prefix(&nested.subject).0.is_none() {
+                    let context = if context.is_empty() { "." } else { context };
+                    nested.subject = format!(":{context}:{}", nested.subject);
+                }
+            }
+            Some(source)
+        };
+        let parse = if is_new { Schema::parse } else { Schema::parse_registered };
+        Ok(parse(&self.content.source(), &lookup)?)
+    }
+}

@@ -1,0 +1,70 @@
+//! The calls that a node makes to the registry's leader, and their responses.
+
+use crate::access::Caller;
+use crate::lookup::{Found, Lookup};
+use purlin_admin_api::registry::Request;
+use purlin_coordinator::schemas::{Error, code};
+use purlin_security::access::TokenGroups;
+use serde::{Deserialize, Serialize};
+
+/// A call to the leader. Variants are only ever appended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    Api {
+        caller: Caller,
+        request: Request,
+    },
+    Lookup(Lookup),
+    /// From a node that applies the ACLs of groups.
+    ApiWithGroups {
+        caller: Caller,
+        request: Request,
+        groups: TokenGroups,
+    },
+}
+
+impl Call {
+    pub(super) fn api(caller: Caller, request: Request) -> Self {
+        match caller.groups.clone() {
+            Some(groups) => Self::ApiWithGroups { caller, request, groups },
+            None => Self::Api { caller, request },
+        }
+    }
+
+    /// Gives a caller that has come from another node its groups back.
+    pub(super) fn received(mut self) -> Self {
+        if let Self::ApiWithGroups { caller, groups, .. } = &mut self {
+            caller.groups = Some(groups.clone());
+        }
+        self
+    }
+
+    pub(super) fn user(&self) -> &str {
+        match self {
+            Self::Api { caller, .. } | Self::ApiWithGroups { caller, .. } => caller.user(),
+            Self::Lookup(_) => "",
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ForwardResponse {
+    Body(String),
+    Found(Found),
+}
+
+impl ForwardResponse {
+    pub(super) fn into_body(self) -> Result<String, Error> {
+        let Self::Body(body) = self else { return Err(out_of_kind()) };
+        Ok(body)
+    }
+
+    pub(super) fn into_found(self) -> Result<Found, Error> {
+        let Self::Found(found) = self else { return Err(out_of_kind()) };
+        Ok(found)
+    }
+}
+
+fn out_of_kind() -> Error {
+    Error::new(code::FORWARDING, "The registry's leader answered another call.")
+}

@@ -1,0 +1,65 @@
+//! The registry's health findings and metrics.
+
+use super::Registry;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::metrics::Page;
+use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
+use purlin_metadata::state::configs::validation::Validation;
+
+impl Registry {
+    /// The size of the schemas, on their leader. May wait for the disk.
+    pub fn memory_bytes(&self) -> usize {
+        self.schemas.figures().map_or(0, |figures| figures.bytes)
+    }
+
+    /// May wait for the disk.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut all = Vec::new();
+        let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
+        let image = self.host.metadata.image();
+        let failure = self.status.recent_failure();
+        let cause = match self.schemas.load_failure() {
+            Some(record) => Some(format!("it cannot load {record}")),
+            None if self.forwarder.has_topic() && self.forwarder.leader().is_none() => {
+                Some("its topic has no leader; start the nodes that hold it".to_owned())
+            }
+            None => failure.map(|message| format!("its last call failed: {message}")),
+        };
+        if let Some(cause) = cause {
+            let message = format!("the schema registry does not work: {cause}");
+            add(codes::SCHEMA_REGISTRY_UNAVAILABLE, message);
+        }
+        if self.schemas.figures().is_some_and(|figures| figures.bytes > STORE_BYTES_MAX / 10 * 9) {
+            let message = "the schema registry is over 90% full; hard-delete unused versions";
+            add(codes::SCHEMA_REGISTRY_FULL, message.to_owned());
+        }
+        if !self.forwarder.has_topic()
+            && image.controller() == Some(self.host.node)
+            && let Some(topic) =
+                image.topics().find(|topic| Validation::of(image.state(), &topic.name).is_some())
+        {
+            let message = format!(
+                "topic {} validates schemas, but none is registered, so it rejects records; start \
+                 a node with --schema-registry, and register one",
+                topic.name
+            );
+            add(codes::SCHEMAS_MISSING, message);
+        }
+        all
+    }
+
+    /// May wait for the disk.
+    pub fn export_metrics(&self, out: &mut Page) {
+        self.status.export_metrics(out);
+        let figures = self.schemas.figures();
+        let help = "Whether this node leads the schema registry.";
+        out.flag("purlin_registry_leader", help, figures.is_some());
+        let figures = figures.unwrap_or_default();
+        out.gauge("purlin_registry_subjects", "Subjects, on the leader.", figures.subjects);
+        out.gauge("purlin_registry_versions", "Schema versions, on the leader.", figures.versions);
+        out.gauge("purlin_registry_bytes", "Size of the registry, on the leader.", figures.bytes);
+        let help = "How long the leader took to load the registry.";
+        out.gauge("purlin_registry_load_seconds", help, figures.load_ms as f64 / 1000.0);
+    }
+}

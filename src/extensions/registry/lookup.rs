@@ -1,0 +1,92 @@
+//! What validation asks the leader about an id, and how the leader answers.
+
+use crate::bundle::Bundle;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
+use purlin_coordinator::schemas::subject::Name;
+use purlin_coordinator::schemas::{Error, SchemaEntry, Store, code};
+use purlin_schema::{Guid, SchemaId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Subjects of one id that the record name strategies consider.
+const SUBJECTS_PER_ID_MAX: usize = 1_000;
+
+/// Asks under which subjects an id of the default context is registered.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Lookup {
+    pub(super) id: Id,
+    pub(super) subjects: Subjects,
+    pub(super) wants_schema: bool,
+}
+
+/// [`SchemaId`], as it travels between nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Id {
+    Number(i32),
+    Guid([u8; 16]),
+}
+
+impl From<SchemaId> for Id {
+    fn from(id: SchemaId) -> Self {
+        match id {
+            SchemaId::Id(number) => Self::Number(number),
+            SchemaId::Guid(guid) => Self::Guid(guid.0),
+        }
+    }
+}
+
+/// The subjects that a topic's strategy can lead to.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Subjects {
+    Exactly(Name),
+    /// This prefix, then the name of a record.
+    Prefixed(Name),
+}
+
+/// The leader's answer for an id that exists. Soft-deleted versions count.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Found {
+    pub(super) subjects: BTreeSet<Name>,
+    pub(super) bundle: Option<Bundle>,
+}
+
+impl Lookup {
+    /// Whether no later registration could turn a rejection by this answer into an acceptance.
+    pub(super) fn is_settled_by(&self, found: &Found) -> bool {
+        matches!(self.subjects, Subjects::Exactly(_)) && !found.subjects.is_empty()
+    }
+}
+
+/// Answers a lookup, on the leader.
+pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
+    let schemas: Vec<&SchemaEntry> = match lookup.id {
+        Id::Number(id) => store.schema("", id).into_iter().collect(),
+        Id::Guid(guid) => {
+            store.with_guid(Guid(guid)).filter(|schema| schema.context.is_empty()).collect()
+        }
+    };
+    let content = schemas.iter().find_map(|schema| schema.content.clone());
+    let content = content.ok_or_else(|| Error::new(code::NO_SCHEMA, "it is not registered"))?;
+    let subjects: BTreeSet<Name> = match &lookup.subjects {
+        Subjects::Exactly(name) => {
+            if !schemas.iter().any(|schema| store.uses_under(name, schema.id).next().is_some()) {
+                let message = format!("it is not registered under subject '{name}'");
+                return Err(Error::new(code::NO_SCHEMA, message));
+            }
+            Tree::of([Arc::clone(name)])
+        }
+        Subjects::Prefixed(prefix) => {
+            let names = schemas
+                .iter()
+                .flat_map(|schema| store.uses("", schema.id))
+                .map(|version| &version.subject);
+            let mut names: Vec<&Name> = names.filter(|name| name.starts_with(&**prefix)).collect();
+            // A popular schema has a subject for each topic, and those rarely name a record.
+            names.sort_dyn_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));
+            names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
+        }
+    };
+    let bundle = lookup.wants_schema.then(|| Bundle::new(store, "", content)).transpose()?;
+    Ok(Found { subjects, bundle })
+}

@@ -1,0 +1,66 @@
+//! Answers one request of the REST API from the leader's state.
+
+use crate::access::Rights;
+use crate::body::to_json;
+use crate::route::{Op, Route};
+use crate::work::Work;
+use purlin_coordinator::Coordinators;
+use purlin_coordinator::schemas::{Change, Error, Outcome, View, code};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// One request, on the leader.
+pub(super) struct Task<'a> {
+    pub(super) view: &'a View,
+    pub(super) work: &'a Work,
+    pub(super) route: &'a Route,
+    pub(super) rights: Rights,
+    pub(super) user: &'a str,
+    pub(super) coordinators: &'a Coordinators,
+    pub(super) body: &'a str,
+    pub(super) deadline: Instant,
+}
+
+impl Task<'_> {
+    pub(super) async fn run(&self) -> Result<String, Error> {
+        let permanent = self.route.flag("permanent");
+        match &self.route.op {
+            Op::Probe(_) => Err(Error::new(code::NO_ROUTE, "Probes are not forwarded.")),
+            Op::List(listing) => self.list(listing.clone()).await,
+            Op::SchemaById { id, is_bare } => self.schema_by_id(*id, *is_bare).await,
+            Op::SchemaByGuid(guid) => self.schema_by_guid(*guid).await,
+            Op::Version { subject, version, is_bare } => {
+                self.version(subject, *version, *is_bare).await
+            }
+            Op::Register(subject) => self.register(subject).await,
+            Op::LookUp(subject) => self.look_up(subject).await,
+            Op::Check(subject, version) => self.check(subject, *version).await,
+            Op::DeleteSubject(subject) => {
+                let change = || Change::DeleteSubject { subject: Arc::clone(subject), permanent };
+                Ok(to_json(&self.delete(&change).await?))
+            }
+            Op::DeleteVersion(subject, version) => {
+                let version = *version;
+                let change =
+                    || Change::DeleteVersion { subject: Arc::clone(subject), version, permanent };
+                Ok(to_json(&self.delete(&change).await?.first()))
+            }
+            Op::Config(scope, verb) => self.config(scope, *verb).await,
+            Op::Mode(scope, verb) => self.mode(scope, *verb).await,
+            Op::Export => self.export().await,
+            Op::Import => self.import().await,
+        }
+    }
+
+    /// Repeats a deletion until it is complete, and returns the versions.
+    async fn delete(&self, change: &(dyn Fn() -> Change + Sync)) -> Result<Vec<i32>, Error> {
+        let mut all = Vec::new();
+        while let Outcome::Deleted { versions, has_more } = self.view.write(change()).await? {
+            all.extend(versions);
+            if !has_more {
+                break;
+            }
+        }
+        Ok(all)
+    }
+}

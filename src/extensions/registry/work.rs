@@ -1,0 +1,54 @@
+//! Bounds the parsing, comparing and listing that one node does at once.
+
+use crate::limits::COMPUTATIONS_MAX;
+use purlin_base::env::spawn;
+use purlin_base::env::turns::Turns;
+use purlin_coordinator::schemas::{Error, code};
+use tokio::sync::{Mutex, MutexGuard};
+
+/// Registrations under subjects with the same hash take turns.
+const SUBJECT_LOCKS: usize = 64;
+
+/// Bounds the slow work of a node.
+#[derive(Debug)]
+pub(super) struct Work {
+    pub(super) parsing: WorkerPool,
+    /// Separate, so that slow comparisons do not delay reads.
+    pub(super) reading: WorkerPool,
+    subjects: [Mutex<()>; SUBJECT_LOCKS],
+}
+
+/// A few threads of the blocking pool.
+#[derive(Debug)]
+pub(super) struct WorkerPool(Turns);
+
+impl Default for Work {
+    fn default() -> Self {
+        let pool = || WorkerPool(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
+        let subjects = std::array::from_fn(|_| Mutex::new(()));
+        Self { parsing: pool(), reading: pool(), subjects }
+    }
+}
+
+impl Work {
+    /// Concurrent registrations under one subject would keep invalidating each other's checks.
+    pub(super) async fn turn_of(&self, subject: &str) -> MutexGuard<'_, ()> {
+        self.subjects[crc32c::crc32c(subject.as_bytes()) as usize % SUBJECT_LOCKS].lock().await
+    }
+}
+
+impl WorkerPool {
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        owner: &str,
+        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let slot = self.0.take(owner).await;
+        let done = spawn::blocking("schema registry", move || {
+            let _slot = slot;
+            work()
+        });
+        let failed = || Err(Error::new(code::TIMEOUT, "The request failed; see the node's log."));
+        done.await.unwrap_or_else(failed)
+    }
+}
