@@ -1,12 +1,15 @@
 //! A node that runs, and how it ends.
 
+pub(crate) mod founding;
+pub(crate) mod start;
+
 use super::Error;
-use super::broker::Broker;
+use super::background::maintenance::NodeNotices;
 use super::data_dir::DataDir;
-use super::handover::{self, Upload};
-use super::maintenance::NodeNotices;
-use super::reconcile::Reconciler;
-use super::running::Services;
+use super::membership::broker::Broker;
+use super::monitoring::services::Services;
+use super::replicas::handover::{self, Upload};
+use super::replicas::reconcile::Reconciler;
 use super::tasks::Task;
 use super::vitals::Phase;
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
@@ -16,8 +19,8 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_broker::kafka::ClientSockets;
-use purlin_broker::limits::remote::{FLUSH_MS_MAX, LOOK_MS};
 use purlin_storage::checkpoint;
+use purlin_tiering::limits::{FLUSH_MS_MAX, LOOK_MS};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -243,7 +246,7 @@ impl RunningNode {
                 // No other leader uploads what has arrived since.
                 let _ = tokio::time::timeout_at(
                     flush_deadline,
-                    super::catalog::flush(&parts.services.catalog),
+                    purlin_catalog::flush(&parts.services.catalog),
                 )
                 .await;
             }
@@ -359,7 +362,7 @@ async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        super::catalog::flush(&services.catalog).await;
+        purlin_catalog::flush(&services.catalog).await;
         linger.await;
     };
     tokio::select! {

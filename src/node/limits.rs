@@ -1,7 +1,6 @@
 //! The limits that this crate uses.
 
 pub(crate) mod audit;
-pub mod backup;
 pub(crate) mod links;
 pub(crate) mod login;
 pub(crate) mod recovery;

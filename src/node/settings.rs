@@ -4,9 +4,9 @@ mod exposure;
 mod ineffective;
 mod remote;
 
-use super::join::Seeding;
-use super::pod::Pod;
-use super::reconcile::Reconciler;
+use super::membership::join::Seeding;
+use super::membership::pod::Pod;
+use super::replicas::reconcile::Reconciler;
 use super::{Error, data_dir, secure};
 use purlin_base::env::disk::RealDisk;
 use purlin_base::env::spawn;
@@ -187,7 +187,7 @@ pub fn serve(
     let running = config.values();
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
-    super::start::run(config, security, seeding, move |parts| {
+    super::lifecycle::start::run(config, security, seeding, move |parts| {
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }

@@ -5,14 +5,14 @@
 mod services;
 mod upkeep;
 
-pub use super::handover::{Backlogs, readiness, stop_sequence};
+pub use super::replicas::handover::{Backlogs, readiness, stop_sequence};
 pub use purlin_coordinator::simulated::PeerCall;
 pub use services::{Refusal, Services, Transactor};
 pub use upkeep::{Symptom, Upkeep};
 
-use super::clock::CheckedClock;
-use super::controller_requests::{ControllerRequests, Fate, Request};
-use super::reconcile::{Fetchers, Reconciler, removal};
+use super::membership::clock::CheckedClock;
+use super::replicas::controller_requests::{ControllerRequests, Fate, Request};
+use super::replicas::reconcile::{Fetchers, Reconciler, removal};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -22,7 +22,6 @@ use purlin_base::types::{
     TopicPartition,
 };
 use purlin_broker::handles::Core;
-use purlin_broker::tiering::{self, Tiering};
 use purlin_metadata::state::State;
 use purlin_metadata::state::configs::StaticConfigs;
 use purlin_metadata::state::recovery::LogReports;
@@ -32,6 +31,7 @@ use purlin_replication::replica::{FlushReport, IsrProposal};
 use purlin_settings::config::BrokerConfig;
 use purlin_storage::flush::Flusher;
 use purlin_storage::{Shared, WalBounds, checkpoint};
+use purlin_tiering::Tiering;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -107,7 +107,7 @@ impl Host {
     }
 
     /// This process's part in tiering. The caller runs it.
-    pub fn tiering(&self, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
+    pub fn tiering(&self, metadata: Arc<dyn purlin_tiering::Quorum>) -> Arc<Tiering> {
         Tiering::new(Arc::clone(&self.reconciler.core), metadata)
     }
 

@@ -1,7 +1,7 @@
 //! What a node of `purlin dev` is started with, beside its settings.
 
-pub use super::ports::Ports;
-pub use super::start::Options;
+pub use super::lifecycle::start::Options;
+pub use super::network::ports::Ports;
 pub use purlin_broker::kafka::{Interest, Tap, TappedConnection};
 
 use super::{Error, RunningNode};
@@ -12,5 +12,5 @@ use purlin_settings::config::NodeConfig;
 /// # Errors
 /// As [`super::start`].
 pub fn start(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
-    super::start::start_with(config, options)
+    super::lifecycle::start::start_with(config, options)
 }

@@ -14,12 +14,12 @@ pub use start::{start, start_node};
 
 use super::Error;
 use super::contact::Contact;
+use super::controller::proposer::{self, Proposer};
 use super::controller::{
     self, Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse,
     ControllerClient, Heartbeat, Quorum,
 };
 use super::image::Image;
-use super::proposer::{self, Proposer};
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
 use super::state::bounds::AdvanceBounds;

@@ -31,10 +31,10 @@ mod handle;
 mod image;
 pub mod limits;
 pub mod liveness;
+mod messages;
 mod options;
 pub mod ownership;
 mod peers;
-mod proposer;
 mod publisher;
 mod raft;
 #[cfg(test)]

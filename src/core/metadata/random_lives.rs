@@ -23,7 +23,7 @@ struct Life {
     incarnation: u8,
 }
 
-/// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib metadata::random_lives`.
+/// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib random_lives`.
 #[test]
 fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
     // The first version no longer runs, but its entries are still replayed.
@@ -33,7 +33,7 @@ fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
             assert!(
                 lived.is_ok(),
                 "version {version}, seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib \
-                 metadata::random_lives"
+                 random_lives"
             );
         }
     }

@@ -36,7 +36,7 @@ pub(super) fn unpack<T: DeserializeOwned>(payload: &Payload) -> Result<T, Error>
 
 #[cfg(test)]
 mod tests {
-    use super::super::controller::messages::{ControlCall, ControlResponse};
+    use super::super::messages::control::{ControlCall, ControlResponse};
     use super::super::state::{AllocateProducerIds, Command, Response};
     use super::super::{Admission, Admitted, BrokerHeartbeatResponse, Error, Heartbeat};
     use super::*;

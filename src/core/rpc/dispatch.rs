@@ -2,8 +2,8 @@
 //!
 //! Invariant: a process without a node id can make only two control calls, `identify` and `admit`.
 
+use super::connect::relay::Relay;
 use super::handlers::Declined;
-use super::relay::Relay;
 use super::service::{Call, CallResponse, Cluster, Raft, Replica};
 use super::{Caller, ControlHandler, Identity, Payload, RaftHandler, ReplicaHandler, replica};
 use std::sync::Arc;

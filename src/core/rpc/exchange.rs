@@ -3,7 +3,8 @@
 //! Each has a TLS connection of its own, chosen by ALPN, so neither can happen in plaintext. Request
 //! and response are a big-endian `u16` length and a [`Payload`].
 
-use super::{Error, Payload, dial, tls};
+use super::connect::dial;
+use super::{Error, Payload, tls};
 use crate::limits::trust::KEYRING_BYTES_MAX;
 use purlin_base::env::spawn;
 use purlin_base::metrics;

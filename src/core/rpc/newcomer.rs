@@ -4,7 +4,7 @@
 //! Its response is a refusal as busy with a cluster id of zero, so any other caller tries again
 //! later.
 
-use super::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
+use super::connect::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};
 use super::{Error, starting};
 use futures::FutureExt as _;

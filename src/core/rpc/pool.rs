@@ -3,12 +3,14 @@
 //! Invariant: the pool has at most one connection of each class to a node, apart from the direct
 //! ones that relaying needs.
 
-use super::dial::{self, Alive, Own, dial, hello_of_nobody, name_the_port};
+use super::connect::dial::{self, Alive, Own, dial, hello_of_nobody, name_the_port};
+use super::connect::peer::{
+    BulkPeer, ControlPeer, Origin, RaftPeer, SlotsOf, call_over, fits, start,
+};
+use super::connect::relay::{Hop, Relay};
 use super::handshake::{Class, Identity};
 use super::live::{Disconnected, Live};
-use super::peer::{BulkPeer, ControlPeer, Origin, RaftPeer, SlotsOf, call_over, fits, start};
 use super::protocol::Protocol;
-use super::relay::{Hop, Relay};
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
 };

@@ -6,6 +6,8 @@
 //! - Connections are bounded in all and per address, and more tightly until they have identified
 //!   themselves.
 
+use super::connect::peer::claim;
+use super::connect::{dial, relay};
 use super::dispatch::Calls;
 use super::gate::{Gate, Passed};
 use super::handshake::{
@@ -13,7 +15,6 @@ use super::handshake::{
     write_response,
 };
 use super::live::{ConnectionSlot, OURS};
-use super::peer::claim;
 use super::service::{
     Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,
@@ -21,8 +22,8 @@ use super::service::{
 use super::tls::{self, Io as _, Socket};
 use super::transport::{End, Transport};
 use super::{
-    Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, bulk, dial,
-    frame_bytes_max, relay, tunnel,
+    Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, bulk,
+    frame_bytes_max, tunnel,
 };
 use crate::limits::{
     JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX,

@@ -6,7 +6,7 @@
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use super::Valid::{Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf};
-use super::setting::{FROM_0, FROM_1, Listed, NEVER, Owner, Safer, Unset, define};
+use super::row::setting::{FROM_0, FROM_1, Listed, NEVER, Owner, Safer, Unset, define};
 use crate::limits::{self, PAGE_CACHE_BYTES_MIN};
 use purlin_base::types::direct_writes::DirectWrites;
 use purlin_base::types::version::Feature;

@@ -3,7 +3,7 @@
 use super::ConfigKind::{self, Boolean, Int, List, Long, String as Text};
 use super::Valid::{self, Any, AtLeast, Between, OneOf};
 use super::broker::{self}; // The module alone, without the function of that name.
-use super::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
+use super::row::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
 
 /// A config of a feature that Purlin lacks. It is stored, so that tools which manage it work.
 const fn stored(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {

@@ -11,19 +11,19 @@ pub mod address_limits;
 pub mod broker;
 mod change_outcome;
 pub mod config;
-mod definition;
 pub mod group;
-mod key;
 pub mod limits;
-mod setting;
+mod row;
 mod table;
 pub mod topic;
 mod value;
 
 pub use change_outcome::{ABSENT, ChangeOutcome, change_outcome};
-pub use definition::{ConfigKind, Dynamic, Synonym, Valid, entries};
-pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
-pub use setting::{Listed, Owner, Safer, Setting, Unset};
+pub use row::definition::{ConfigKind, Dynamic, Synonym, Valid, entries};
+pub use row::key::{
+    ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value,
+};
+pub use row::setting::{Listed, Owner, Safer, Setting, Unset};
 pub use value::{canonical, partition_rate};
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Synonym;
 use super::Valid::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};
 use super::broker::{self}; // The module alone, without the function of that name.
-use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
+use super::row::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
 use purlin_base::types::former_ends::ENDS_CONFIG;
 use purlin_base::types::idempotency::GROWTH_CONFIG;
 use purlin_base::types::pauses::PAUSES_CONFIG;

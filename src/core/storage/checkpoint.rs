@@ -5,7 +5,7 @@
 //! (`meta.properties`, `partition.metadata`) are not: a malformed one is an error.
 
 use super::error::Error;
-use super::files;
+use super::file::access;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
@@ -58,7 +58,7 @@ impl MetaProperties {
         data_dir: &Path,
     ) -> Result<Option<(Self, MetadataVersion)>, Error> {
         let path = data_dir.join(META_PROPERTIES);
-        let Some(bytes) = files::read_small(&**disk, &path)? else {
+        let Some(bytes) = access::read_small(&**disk, &path)? else {
             return Ok(None);
         };
         let malformed = |what: String| Error::Malformed { path: path.clone(), what };
@@ -111,7 +111,7 @@ impl MetaProperties {
         version: MetadataVersion,
     ) -> Result<(), Error> {
         let path = data_dir.join(META_PROPERTIES);
-        files::replace_small(&**disk, &path, self.to_text(version).as_bytes())
+        access::replace_small(&**disk, &path, self.to_text(version).as_bytes())
             .map_err(Error::io(&path))
     }
 
@@ -172,7 +172,7 @@ pub fn read_offsets(
     file: &str,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
     let path = data_dir.join(file);
-    let bytes = files::read_small(&**disk, &path)?.unwrap_or_default();
+    let bytes = access::read_small(&**disk, &path)?.unwrap_or_default();
     if bytes.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -198,7 +198,7 @@ pub fn write_offsets(
         format!("{} {} {offset}", partition.topic, partition.partition)
     };
     let text = encode_rows(offsets.iter().map(row));
-    files::replace_small(&**disk, &path, text.as_bytes()).map_err(Error::io(&path))
+    access::replace_small(&**disk, &path, text.as_bytes()).map_err(Error::io(&path))
 }
 
 /// The topic id in a partition directory's `partition.metadata`; `None` when there is no file.
@@ -207,7 +207,7 @@ pub fn write_offsets(
 /// [`Error::Malformed`], and those of the disk.
 pub fn read_topic_id(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<TopicId>, Error> {
     let path = dir.join(PARTITION_METADATA);
-    let Some(bytes) = files::read_small(&**disk, &path)? else {
+    let Some(bytes) = access::read_small(&**disk, &path)? else {
         return Ok(None);
     };
     let parsed = std::str::from_utf8(&bytes).ok().and_then(|text| {
@@ -232,7 +232,7 @@ pub fn resembles(found: TopicId, expected: TopicId) -> bool {
 pub(super) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: TopicId) -> Result<(), Error> {
     let path = dir.join(PARTITION_METADATA);
     let text = format!("version: 0\ntopic_id: {id}\n");
-    files::replace_small(disk, &path, text.as_bytes()).map_err(Error::io(&path))
+    access::replace_small(disk, &path, text.as_bytes()).map_err(Error::io(&path))
 }
 
 /// Marks the data directory as left in good order: the last thing before the process ends.
@@ -241,7 +241,7 @@ pub(super) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: TopicId) -> Result
 /// Those of the disk.
 pub fn write_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
     let path = data_dir.join(CLEAN_SHUTDOWN);
-    files::replace_small(&**disk, &path, b"{\"version\":0}").map_err(Error::io(&path))
+    access::replace_small(&**disk, &path, b"{\"version\":0}").map_err(Error::io(&path))
 }
 
 /// Whether the mark is there. It is removed, durably, so that a crash later does not find it.
@@ -271,7 +271,7 @@ mod tests {
     }
 
     fn text(disk: &Arc<dyn Disk>, name: &str) -> String {
-        let bytes = files::read_small(&**disk, &Path::new("/").join(name)).expect("read");
+        let bytes = access::read_small(&**disk, &Path::new("/").join(name)).expect("read");
         String::from_utf8(bytes.expect("there")).expect("text")
     }
 
@@ -288,7 +288,7 @@ mod tests {
         let read = read_offsets(&disk, Path::new("/"), RECOVERY_POINT).expect("read");
         assert_eq!(read, offsets);
         for bad in ["1\n0\n", "0\n3\na 0 1\n", "0\n1\na 0 x\n", "\0\0\0", "0\n"] {
-            files::replace_small(&*disk, Path::new("/bad"), bad.as_bytes()).expect("write");
+            access::replace_small(&*disk, Path::new("/bad"), bad.as_bytes()).expect("write");
             let read = read_offsets(&disk, Path::new("/"), "bad").expect("a hint only");
             assert!(read.is_empty(), "{bad:?}");
         }
@@ -303,7 +303,7 @@ mod tests {
         let expected = "version: 0\ntopic_id: BwcHBwcHBwcHBwcHBwcHBw\n";
         assert_eq!(text(&disk, PARTITION_METADATA), expected);
         assert_eq!(read_topic_id(&disk, Path::new("/")).expect("read"), Some(id));
-        files::replace_small(&*disk, &Path::new("/").join(PARTITION_METADATA), b"version: 1")
+        access::replace_small(&*disk, &Path::new("/").join(PARTITION_METADATA), b"version: 1")
             .expect("write");
         assert!(read_topic_id(&disk, Path::new("/")).is_err());
     }
@@ -324,7 +324,7 @@ mod tests {
         let read = MetaProperties::read(&disk, Path::new("/")).expect("read");
         assert_eq!(read, Some(properties));
         let commented = "#\n# Fri\nversion=1\nnode.id=x\n";
-        files::replace_small(&*disk, &Path::new("/").join(META_PROPERTIES), commented.as_bytes())
+        access::replace_small(&*disk, &Path::new("/").join(META_PROPERTIES), commented.as_bytes())
             .expect("write");
         assert!(MetaProperties::read(&disk, Path::new("/")).is_err());
     }

@@ -3,20 +3,19 @@
 //! The order is the guarantee: a group commits an offset after it has written the output for it, so
 //! ends that are read later include that output.
 
-use super::CatalogService;
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};
-use super::ties;
+use super::{CatalogService, ties};
 use futures::future::{join_all, try_join_all};
 use purlin_admin_api::positions::Positions;
 use purlin_backup::tier::lag::{Lag, Tie};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, Offset, TopicId};
-use purlin_broker::tiering::{Led, PolledOffsets};
 use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
+use purlin_tiering::{Led, PolledOffsets};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

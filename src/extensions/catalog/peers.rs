@@ -1,15 +1,14 @@
 //! Calls between nodes about restore points and the bucket.
 
-use super::CatalogService;
 use super::ends::{self, Wanted};
-use super::ties;
+use super::{CatalogService, ties};
 use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_broker::kafka::tiered_storage::Removal;
-use purlin_broker::limits::remote::FLUSH_MS_MAX;
-use purlin_broker::tiering::{Copied, Led, Order, Outcome, PolledOffsets, Saving};
 use purlin_rpc::{Declined, Message, Payload, Request, Service};
+use purlin_tiering::limits::FLUSH_MS_MAX;
+use purlin_tiering::{Copied, Led, Order, Outcome, PolledOffsets, Saving};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,13 +1,13 @@
 //! Puts what a deletion or retention removes into the bucket first, so that it can be undone.
 
-use super::catalog::{CatalogService, prepare_removals, saved_ends};
+use super::{CatalogService, prepare_removals, saved_ends};
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
 use purlin_broker::kafka::tiered_storage::{Removal, Saver};
-use purlin_broker::tiering::Saving;
 use purlin_metadata::Image;
 use purlin_metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
+use purlin_tiering::Saving;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

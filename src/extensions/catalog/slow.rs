@@ -5,7 +5,7 @@
 //! that has the topic continues from them.
 
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
-use purlin_broker::tiering::{Copied, Led, Order, Outcome};
+use purlin_tiering::{Copied, Led, Order, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
 use super::CatalogService;
-use crate::limits::backup::CATALOG_STALE_MS;
+use crate::limits::CATALOG_STALE_MS;
 use purlin_backup::Error;
 use purlin_backup::tier::catalog::Catalog;
 use purlin_backup::tier::parts::{Parts, read_point};

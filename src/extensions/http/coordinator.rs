@@ -4,7 +4,7 @@ use crate::{Error, Session};
 use futures::FutureExt as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::cluster::{Backoff, Retry};
-use purlin_client_core::group::coordinator::Coordinator;
+use purlin_client_core::coordinator::Coordinator;
 use std::sync::Arc;
 use std::time::Duration;
 

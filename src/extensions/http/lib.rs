@@ -41,6 +41,7 @@ mod session;
 mod session_cache;
 mod states;
 mod tickets;
+mod topics;
 
 pub use body::{BODY_BYTES_MAX, BodyStream};
 pub use call::Call;

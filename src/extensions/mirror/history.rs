@@ -1,7 +1,7 @@
 //! Checks, before a failback, that two clusters hold the same records up to their fork.
 
 use super::api::Settings;
-use super::batches;
+use super::records::batches;
 use super::source::Source;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;

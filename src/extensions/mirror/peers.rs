@@ -1,9 +1,13 @@
 //! Serves the calls that nodes make to each other about a mirror.
 
-use super::calls::{Call, Named};
+use super::commands::sizes;
+use super::control::director;
 use super::error::Result;
-use super::node::{Node, Task};
-use super::{director, groups, logs, pace, readiness, sizes, status, verify};
+use super::node::calls::{Call, Named};
+use super::node::{Node, Task, logs};
+use super::records::{pace, verify};
+use super::sync::groups;
+use super::{readiness, status};
 use purlin_base::env::spawn;
 use purlin_rpc::{Declined, Message as _, Payload};
 use std::sync::Arc;

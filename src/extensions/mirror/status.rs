@@ -1,9 +1,9 @@
 //! What mirrors tell about themselves, for commands, the console, health and metrics.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
-use super::board::{Board, Duty};
-use super::calls::{self, Call};
 use super::error::Result;
+use super::node::board::{Board, Duty};
+use super::node::calls::{self, Call};
 use super::node::{Node, Task};
 use super::readiness;
 use crate::limits::{FAILING_MS, FETCH_WAIT_MS, ROWS_MAX};
@@ -171,7 +171,7 @@ fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
 
 pub(super) async fn describe(task: &Task) -> Result<Description> {
     let mut found = describe_within(task, &readiness::scope(task, Vec::new())).await?;
-    found.readiness = found.readiness.map(super::items::Readiness::without_values);
+    found.readiness = found.readiness.map(super::api::items::Readiness::without_values);
     Ok(found)
 }
 

@@ -1,7 +1,9 @@
 //! Assembles a node's part in mirrors, and keeps its copiers and directors running.
 
+use super::control::director;
 use super::node::{Node, Task, on_thread};
-use super::{copier, director, peers};
+use super::peers;
+use super::records::copier;
 use futures::FutureExt;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::TimestampMs;

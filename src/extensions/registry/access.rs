@@ -1,8 +1,8 @@
 //! ACLs and the audit log.
 
 use super::route::{Listing, Needs, Op, Route, Verb};
+use crate::state::{Error, Selector, code};
 use purlin_coordinator::SCHEMAS_TOPIC;
-use purlin_coordinator::schemas::{Error, Selector, code};
 use purlin_security::access::{
     Enforced, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
 };

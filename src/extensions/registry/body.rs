@@ -1,9 +1,9 @@
 //! JSON bodies, and the errors that several stages of a request share.
 
 use crate::limits::{BODY_BYTES_MAX, RESPONSE_BYTES_MAX};
+use crate::state::{Error, code};
 use purlin_admin_api::registry::Reply;
 use purlin_base::encoding::text_without_bom;
-use purlin_coordinator::schemas::{Error, code};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -1,7 +1,7 @@
 //! A schema together with its references, so that it can be parsed outside the shard's lock.
 
-use purlin_coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
-use purlin_coordinator::schemas::{Content, Error, Referenced, Store};
+use crate::state::subject::{Name, context_of, qualify, split_prefix};
+use crate::state::{Content, Error, Referenced, Store};
 use purlin_schema::{Reference, Schema};
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use crate::access::Caller;
 use crate::lookup::{Found, Lookup};
+use crate::state::{Error, code};
 use purlin_admin_api::registry::Request;
-use purlin_coordinator::schemas::{Error, code};
 use purlin_security::access::TokenGroups;
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,10 @@
 //! The registry's health findings and metrics.
 
 use super::Registry;
+use crate::state::limits::STORE_BYTES_MAX;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::metrics::Page;
-use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
 use purlin_metadata::state::configs::validation::Validation;
 
 impl Registry {

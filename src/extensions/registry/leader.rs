@@ -5,10 +5,10 @@ use crate::call::{Call, ForwardResponse};
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::lookup::find;
 use crate::route::{Needs, Op, Route};
+use crate::state::{Error, View};
 use crate::task::Task;
 use crate::work::Work;
 use purlin_broker::handles::Handles;
-use purlin_coordinator::schemas::{Error, View};
 use tokio::time::Instant;
 
 pub(super) async fn execute(

@@ -1,9 +1,9 @@
 //! What validation asks the leader about an id, and how the leader answers.
 
 use crate::bundle::Bundle;
+use crate::state::subject::Name;
+use crate::state::{Error, SchemaEntry, Store, code};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
-use purlin_coordinator::schemas::subject::Name;
-use purlin_coordinator::schemas::{Error, SchemaEntry, Store, code};
 use purlin_schema::{Guid, SchemaId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

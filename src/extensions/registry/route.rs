@@ -1,8 +1,8 @@
 //! From a method and a path to an operation.
 
+use crate::state::subject::{self, Name};
+use crate::state::{Error, Selector, code};
 use percent_encoding::percent_decode_str;
-use purlin_coordinator::schemas::subject::{self, Name};
-use purlin_coordinator::schemas::{Error, Selector, code};
 use purlin_schema::Guid;
 
 /// A request, without its body.

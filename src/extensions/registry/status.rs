@@ -1,8 +1,8 @@
 //! Counts the outcomes of requests and batches, for metrics and health findings.
 
+use crate::state::{Error, code};
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics::Page;
-use purlin_coordinator::schemas::{Error, code};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 

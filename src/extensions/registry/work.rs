@@ -1,9 +1,9 @@
 //! Bounds the parsing, comparing and listing that one node does at once.
 
 use crate::limits::COMPUTATIONS_MAX;
+use crate::state::{Error, code};
 use purlin_base::env::spawn;
 use purlin_base::env::turns::Turns;
-use purlin_coordinator::schemas::{Error, code};
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Registrations under subjects with the same hash take turns.

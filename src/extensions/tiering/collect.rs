@@ -3,7 +3,7 @@
 use super::policy::Grace;
 use super::sweep::inventory_of;
 use super::{Error, Tiering};
-use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
+use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;

@@ -1,7 +1,7 @@
 //! Commits the decisions of all partitions of a node together.
 
 use super::{Error, Proposal, Quorum, Tiering};
-use crate::limits::remote::ROUNDS_MAX;
+use crate::limits::ROUNDS_MAX;
 use purlin_base::env::spawn;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 

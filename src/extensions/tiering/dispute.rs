@@ -9,7 +9,7 @@
 
 use super::fence::Intent;
 use super::{Error, Tiering};
-use crate::limits::remote::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
+use crate::limits::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::ClusterId;
 use purlin_metadata::state::bucket::Change;

@@ -5,12 +5,12 @@
 
 use super::adopt::check_replacement;
 use super::{Error, Tiering, dispute};
-use crate::kafka::tiered_storage::LOOKUPS_MAX;
-use crate::limits::remote::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
+use crate::limits::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};
 use purlin_base::types::{ClusterId, TopicId};
+use purlin_broker::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_metadata::Image;
 use purlin_metadata::state::bucket::{Change, Comparison};
 use purlin_remote::{Store, format, heads};

@@ -4,7 +4,7 @@
 //! leave its topic out, for as long as the keeper asks about it.
 
 use super::point::Copied;
-use crate::limits::remote::POINT_ABANDONED_MS;
+use crate::limits::POINT_ABANDONED_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::TopicId;

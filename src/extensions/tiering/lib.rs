@@ -20,6 +20,7 @@ mod fence;
 mod handle;
 mod jobs;
 mod leader;
+pub mod limits;
 mod point;
 mod policy;
 mod quorum;
@@ -40,9 +41,9 @@ pub use quorum::{Proposal, Quorum};
 pub use removal::Saving;
 pub use verify::verify;
 
-use crate::handles::Core;
-use crate::limits::remote::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
+use crate::limits::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
 use purlin_base::types::memory::Pool;
+use purlin_broker::handles::Core;
 use purlin_bucket::Bucket;
 
 use purlin_base::env::sync::Mutex;

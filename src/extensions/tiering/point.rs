@@ -5,7 +5,7 @@ use super::change::Target;
 use super::jobs::{Begun, Jobs, Outcome};
 use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
-use crate::limits::remote::{FLUSH_MS_MAX, LOOK_MS, POINT_ABANDONED_MS};
+use crate::limits::{FLUSH_MS_MAX, LOOK_MS, POINT_ABANDONED_MS};
 use futures::future::try_join_all;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};

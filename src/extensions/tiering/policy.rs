@@ -1,6 +1,6 @@
 //! When a leader uploads, and what expires. Pure.
 
-use crate::limits::remote::{BLOCK_BYTES, OBJECT_BYTES};
+use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use purlin_base::env::clock::Clock;
 use purlin_base::types::pauses::PartitionPauses;
 use purlin_base::types::tier::Retention;

@@ -2,8 +2,8 @@
 //! between nodes, so the order of their fields and variants is a format.
 
 use super::{Error, Tiering};
-use crate::kafka::tiered_storage::Removal;
 use purlin_base::types::Offset;
+use purlin_broker::kafka::tiered_storage::Removal;
 use purlin_metadata::Image;
 use purlin_metadata::state::receipts::Obstacle;
 use serde::{Deserialize, Serialize};

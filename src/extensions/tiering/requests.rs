@@ -1,11 +1,11 @@
 //! Serves the requests of clients that the broker hands to tiering.
 
 use super::{Error, Tiering, fence};
-use crate::kafka::tiered_storage::{TierError, TieredStorage};
 use futures::future::BoxFuture;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::TopicPartition;
 use purlin_base::types::tier::{Attachment, Effects, Resolution};
+use purlin_broker::kafka::tiered_storage::{TierError, TieredStorage};
 use purlin_replication::partition::Partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;

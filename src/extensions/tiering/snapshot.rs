@@ -5,7 +5,7 @@
 use super::Error;
 use super::change::Target;
 use super::policy::Upload;
-use crate::limits::remote::{BLOCK_BYTES, SNAPSHOT_SLACK_BYTES};
+use crate::limits::{BLOCK_BYTES, SNAPSHOT_SLACK_BYTES};
 use purlin_base::env::spawn;
 use purlin_base::types::point::Snapshot;
 use purlin_base::types::{ClusterId, Offset};

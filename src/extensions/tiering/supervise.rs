@@ -2,7 +2,7 @@
 
 use super::handle::Orders;
 use super::{Access, Error, Tiering, leader};
-use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
+use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
 use futures::future::BoxFuture;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;

@@ -3,7 +3,7 @@
 use super::Error;
 use super::change::{Change, Target};
 use super::policy::Upload;
-use crate::limits::remote::{OBJECT_BYTES, OBJECT_BYTES_MIN, READ_BYTES};
+use crate::limits::{OBJECT_BYTES, OBJECT_BYTES_MIN, READ_BYTES};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use purlin_base::env::spawn;

@@ -7,4 +7,3 @@ pub mod handles;
 pub mod host_names;
 pub mod kafka;
 pub mod limits;
-pub mod tiering;

@@ -8,7 +8,6 @@ pub mod delivery;
 pub(crate) mod login;
 pub(crate) mod quorum;
 pub mod read_only;
-pub mod remote;
 
 /// CPU time for validating or recompressing one batch.
 pub const BATCH_CPU_MS_MAX: u64 = 2_000;

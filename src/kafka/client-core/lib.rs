@@ -20,6 +20,7 @@ pub mod bulk;
 pub mod cluster;
 pub mod connection;
 pub mod consumer;
+pub mod coordinator;
 pub mod error;
 pub mod group;
 pub mod limits;

@@ -1,7 +1,7 @@
 //! Purlin's share requests without a session, whose locks belong to receipts. Each call is one attempt.
 
 use super::connection::Connection;
-use super::group::coordinator::Coordinator;
+use super::coordinator::Coordinator;
 use super::{Error, bulk};
 use purlin_admin_api::receipts::{FetchMode, Holder, Verb};
 use purlin_admin_api::tags::RECEIPT_TAG;

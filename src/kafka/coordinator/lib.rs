@@ -21,38 +21,31 @@
 //! Must never: decide about a group or a transaction outside of its state machine.
 
 pub mod admission;
-mod batch;
 mod changes;
 mod error;
 mod export;
 pub mod group;
 mod groups;
 pub mod limits;
-mod loader;
 pub mod machine;
-mod oversight;
+mod network;
 pub mod roles;
 pub mod runtime;
-pub mod schemas;
 mod settings;
-pub mod shard;
 pub mod share;
+mod share_state;
 pub mod simulated;
 pub mod sizes;
-mod source;
 pub mod streams;
-mod surroundings;
-pub mod topic;
-mod topics;
 pub mod transactions;
 pub mod txn;
 
 pub use error::Error;
 pub use group::{Caller, FetchOffsets, Request, Response};
+pub use runtime::topic::OFFSETS_TOPIC;
+pub use runtime::topic::SCHEMAS_TOPIC;
+pub use runtime::topic::SHARE_STATE_TOPIC;
 pub use settings::{OffsetsTopic, Settings};
-pub use topic::OFFSETS_TOPIC;
-pub use topic::SCHEMAS_TOPIC;
-pub use topic::SHARE_STATE_TOPIC;
 
 use futures::future::BoxFuture;
 use group::{Groups, WhoseOffset};
@@ -66,9 +59,9 @@ use purlin_base::types::{NodeId, Offset, PartitionIndex};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_replication::partition::Table;
 use purlin_settings::config::BrokerConfig;
+use runtime::source::Source;
 use runtime::{Local, Runtime};
 use share::Shares;
-use source::Source;
 use std::sync::Arc;
 use transactions::{Network, Transactions};
 

@@ -3,7 +3,6 @@
 use purlin_base::limits::REQUEST_BYTES_MAX;
 pub mod backup;
 pub mod metrics;
-pub mod registry;
 pub(crate) mod share;
 pub mod txn;
 

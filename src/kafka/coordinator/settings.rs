@@ -1,7 +1,7 @@
 //! Settings of the coordinators, from those of the node.
 
 use super::group::GroupConfig;
-use super::topic::{Replicas, TopicSpec};
+use super::runtime::topic::{Replicas, TopicSpec};
 use crate::limits::INTERNAL_REPLICAS_MAX;
 use purlin_settings::broker;
 use purlin_settings::config::BrokerConfig;

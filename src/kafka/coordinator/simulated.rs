@@ -1,10 +1,10 @@
 //! Runs the coordinators without a metadata quorum or sockets, for the deterministic simulation.
 
-pub use super::surroundings::{PeerCall, Surroundings};
+pub use super::runtime::surroundings::{PeerCall, Surroundings};
 
 use super::runtime::Local;
-use super::source::Source;
-use super::topics::change;
+use super::runtime::source::Source;
+use super::runtime::topics::change;
 use super::transactions::Network;
 use super::{Coordinators, Settings};
 use purlin_base::env::clock::Clock;

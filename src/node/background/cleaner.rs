@@ -4,15 +4,15 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
-use super::audit::Auditor;
-use super::vitals::Vitals;
+use crate::replicas::audit::Auditor;
+use crate::vitals::Vitals;
 use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
 use purlin_settings::broker;
 
 use super::history;
-use super::reconcile::Reconciler;
+use crate::replicas::reconcile::Reconciler;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_broker::delivery::DeadLetterTopics;
@@ -67,19 +67,19 @@ impl Settings {
 
 /// The handles that compaction works with.
 #[derive(Debug)]
-pub(super) struct Cleaner {
-    pub(super) reconciler: Arc<Reconciler>,
-    pub(super) metadata: purlin_metadata::Handle,
-    pub(super) auditor: Arc<Auditor>,
-    pub(super) vitals: Arc<Vitals>,
+pub(crate) struct Cleaner {
+    pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) metadata: purlin_metadata::Handle,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) vitals: Arc<Vitals>,
 }
 
-pub(super) fn keys_bytes_max(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> usize {
+pub(crate) fn keys_bytes_max(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> usize {
     Settings::look_up(reconciler, metadata).keys_bytes_max
 }
 
 /// Compacts whatever is due, until the shutdown.
-pub(super) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
+pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     let reconciler = &cleaner.reconciler;
     let metadata = &cleaner.metadata;
     let conditions = &cleaner.vitals.conditions;
@@ -88,7 +88,7 @@ pub(super) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     let mut usable_before = 0;
     loop {
         let backoff = Settings::look_up(reconciler, metadata).backoff;
-        if !super::tasks::sleep(backoff.min(RETRY), &mut shutdown).await {
+        if !crate::tasks::sleep(backoff.min(RETRY), &mut shutdown).await {
             return;
         }
         let usable = conditions.usable_bytes();
@@ -222,10 +222,10 @@ fn report(partition: &Partition, done: &Compacted, took: Duration) {
 
 /// Keeps to a rate by sleeping.
 #[derive(Debug)]
-pub(super) struct Throttle(Limiter);
+pub(crate) struct Throttle(Limiter);
 
 impl Throttle {
-    pub(super) fn new(bytes_per_second: f64) -> Self {
+    pub(crate) fn new(bytes_per_second: f64) -> Self {
         Self(Limiter::new(bytes_per_second.max(1.0), Instant::now()))
     }
 
@@ -235,7 +235,7 @@ impl Throttle {
     }
 
     /// Waits until more bytes may follow these. False when the node stops.
-    pub(super) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
+    pub(crate) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
         self.0.spend(bytes as f64, Instant::now());
         self.0.forgive_beyond(WAIT_MAX);
         while !stopping.has_begun() {

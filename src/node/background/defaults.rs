@@ -1,7 +1,7 @@
 //! Publishes this node's defaults for retention, cleanup and expiry, and the condition of its storage.
 
-use super::reconcile::{Fetchers, Reconciler};
-use super::vitals::Vitals;
+use crate::replicas::reconcile::{Fetchers, Reconciler};
+use crate::vitals::Vitals;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_metadata::limits::CONTROL_RETRY_MS;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 const DEFAULTS_CHECK_MS: u64 = 1_000;
 
 /// The command to propose, unless `image` has this node's current defaults.
-pub(super) fn publication<F: Fetchers>(
+pub(crate) fn publication<F: Fetchers>(
     reconciler: &Reconciler<F>,
     image: &Image,
 ) -> Option<Command> {
@@ -24,7 +24,7 @@ pub(super) fn publication<F: Fetchers>(
 }
 
 /// Returns once the controller has responded. A refused publication is left to [`maintain`].
-pub(super) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
+pub(crate) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
     loop {
         let Some(command) = publication(reconciler, &metadata.image()) else { return };
         let Err(error) = metadata.propose(command).await else { return };
@@ -34,7 +34,7 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata:
 }
 
 /// Publishes again after a reload, until the shutdown.
-pub(super) async fn maintain(
+pub(crate) async fn maintain(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     vitals: Arc<Vitals>,

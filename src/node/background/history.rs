@@ -3,14 +3,14 @@
 //! A leader proposes, the metadata quorum commits, and every replica adopts (decision 050). The
 //! synchronous steps are shared with the simulation.
 
-use super::catalog::CatalogService;
-use super::reconcile::Reconciler;
-use super::saving::{SavedEnds, retention_limits};
-use super::vitals::Vitals;
+use crate::replicas::reconcile::Reconciler;
+use crate::vitals::Vitals;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::types::bounds::LogBounds;
 use purlin_broker::delivery::DeadLetterTopics;
+use purlin_catalog::CatalogService;
+use purlin_catalog::saving::{SavedEnds, retention_limits};
 use purlin_metadata::Image;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Applies retention at each interval, until the shutdown.
-pub(super) async fn run_retention(
+pub(crate) async fn run_retention(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     catalog: Arc<CatalogService>,
@@ -30,7 +30,7 @@ pub(super) async fn run_retention(
     mut shutdown: Shutdown,
 ) {
     let interval = Duration::from_millis(reconciler.config.retention_check_interval_ms());
-    while super::tasks::sleep(interval, &mut shutdown).await {
+    while crate::tasks::sleep(interval, &mut shutdown).await {
         let is_disk_full = vitals.conditions.is_disk_full();
         let saved = tokio::select! {
             () = shutdown.wait() => return,
@@ -51,7 +51,7 @@ pub(super) async fn run_retention(
 
 /// Advances the horizons of the partitions that this node leads, so that the cleaner's next rounds
 /// can drop what has expired.
-pub(super) async fn advance_horizons(
+pub(crate) async fn advance_horizons(
     table: &Arc<Table>,
     metadata: &purlin_metadata::Handle,
     shutdown: &mut Shutdown,
@@ -82,7 +82,7 @@ async fn commit(
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
 /// With `saved`, a topic that has snapshots loses only records that the bucket has.
-pub(super) fn retain<P>(
+pub(crate) fn retain<P>(
     node: &Reconciler<P>,
     image: &Image,
     has_lease: bool,
@@ -128,7 +128,7 @@ pub(super) fn retain<P>(
 }
 
 /// Deletes the records below each decided log start, on leaders and followers alike.
-pub(super) fn adopt(table: &Table, image: &Image) {
+pub(crate) fn adopt(table: &Table, image: &Image) {
     for partition in table.all() {
         partition.history().set_bounds(bounds(image, &partition));
         partition.history().adopt_log_start();
@@ -151,7 +151,7 @@ fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>
 }
 
 /// The horizons that this node's leaders want.
-pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
+pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
     let wanted = |partition: Arc<Partition>| {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
         let (horizon, epochs) = partition.history().wanted_horizon()?;
@@ -165,7 +165,7 @@ pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
 
 /// Which tombstones and markers the next round may drop. While a replica is out of sync none
 /// expires, so that it can return without copying the log afresh.
-pub(super) fn expiry(image: &Image, partition: &Partition) -> Expiry {
+pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     let decided = image.partition(partition.topic_partition());
     if decided.is_none_or(|decided| decided.isr.len() < decided.replicas.len()) {
         return Expiry::Deferred;

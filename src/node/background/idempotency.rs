@@ -3,7 +3,7 @@
 //! Every node runs this, since any node's port may write to its partitions.
 
 use super::producers::{fair_limit, producer_bytes};
-use super::tasks::sleep;
+use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -24,7 +24,7 @@ const BUDGET_BYTES_PER_KEY: u64 = 2 * 1024;
 
 /// The result of the last round.
 #[derive(Debug, Default)]
-pub(super) struct State(Mutex<Usage>);
+pub(crate) struct State(Mutex<Usage>);
 
 #[derive(Debug, Default)]
 struct Usage {
@@ -33,18 +33,18 @@ struct Usage {
 }
 
 impl State {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.lock().bytes
     }
 
     /// The partitions that refuse new keys.
-    pub(super) fn full_partitions(&self) -> Vec<String> {
+    pub(crate) fn full_partitions(&self) -> Vec<String> {
         self.0.lock().full_partitions.clone()
     }
 }
 
 /// Runs until the shutdown.
-pub(super) async fn watch(
+pub(crate) async fn watch(
     node: Arc<Handles>,
     logs: Arc<Shared>,
     keys: Arc<State>,
@@ -63,7 +63,7 @@ pub(super) async fn watch(
     }
 }
 
-pub(super) fn lifetime_ms(node: &Handles) -> i64 {
+pub(crate) fn lifetime_ms(node: &Handles) -> i64 {
     let image = node.metadata.image();
     image.in_force(None, node.node, &node.statics(), |all| HTTP_IDEMPOTENCY_MS.get(all))
 }

@@ -2,10 +2,10 @@
 
 mod integrity;
 
-use super::controller_requests::ControllerRequests;
-use super::reconcile::Reconciler;
-use super::tasks::sleep;
 use crate::limits;
+use crate::replicas::controller_requests::ControllerRequests;
+use crate::replicas::reconcile::Reconciler;
+use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::{TopicId, TopicPartition};
@@ -33,9 +33,9 @@ const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What partitions tell the node.
 #[derive(Debug, Default)]
-pub(super) struct NodeNotices {
+pub(crate) struct NodeNotices {
     checkpoint_soon: Notify,
-    pub(super) controller_requests: Arc<ControllerRequests>,
+    pub(crate) controller_requests: Arc<ControllerRequests>,
     /// Who writes the checkpoints; set once the node has them.
     reconciler: OnceLock<Weak<Reconciler>>,
     /// Who copies from leaders; set once the node is registered.
@@ -44,7 +44,7 @@ pub(super) struct NodeNotices {
 
 impl NodeNotices {
     /// Takes the parts that themselves need the notices. Done once, before any partition opens.
-    pub(super) fn connect(&self, reconciler: &Arc<Reconciler>, fetchers: Arc<Manager>) {
+    pub(crate) fn connect(&self, reconciler: &Arc<Reconciler>, fetchers: Arc<Manager>) {
         let first = self.reconciler.set(Arc::downgrade(reconciler)).is_ok()
             && self.fetchers.set(fetchers).is_ok();
         assert!(first, "a node's notices are connected once");
@@ -93,7 +93,7 @@ impl Notices for NodeNotices {
 
 /// Writes the checkpoint files now and then, soon after a log start moved, and after much was
 /// written, until the shutdown.
-pub(super) async fn checkpoint(
+pub(crate) async fn checkpoint(
     reconciler: Arc<Reconciler>,
     notices: Arc<NodeNotices>,
     mut shutdown: Shutdown,
@@ -136,7 +136,7 @@ async fn flushed(bytes: u64, logs: &Shared) {
 }
 
 /// Keeps the replicas in sync, open and intact, until the shutdown.
-pub(super) async fn keep_up(
+pub(crate) async fn keep_up(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     shutdown: Shutdown,

@@ -3,7 +3,7 @@
 use purlin_base::ordered::SortDyn as _;
 use purlin_replication::partition::Table;
 
-pub(super) fn producer_bytes(table: &Table) -> usize {
+pub(crate) fn producer_bytes(table: &Table) -> usize {
     let partitions = table.all();
     partitions
         .iter()
@@ -12,7 +12,7 @@ pub(super) fn producer_bytes(table: &Table) -> usize {
 }
 
 /// The highest limit on each count that keeps their sum within `total`.
-pub(super) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
+pub(crate) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
     counts.sort_dyn();
     for (index, count) in counts.iter().enumerate() {
         let even = total / (counts.len() - index);

@@ -3,10 +3,10 @@
 mod disk;
 mod report;
 
-pub(super) use report::{findings, metrics, rack_findings};
+pub(crate) use report::{findings, metrics, rack_findings};
 
-use super::handover::readiness;
-use super::reconcile::Reconciler;
+use crate::replicas::handover::readiness;
+use crate::replicas::reconcile::Reconciler;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -52,7 +52,7 @@ impl LocalNode for Local {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn run(
+pub(crate) async fn run(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,

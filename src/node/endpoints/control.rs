@@ -1,13 +1,13 @@
 //! What this node answers to other nodes.
 
-use super::audit::Auditor;
-use super::catalog::CatalogService;
-use super::clock::CheckedClock;
-use super::links;
-use super::secure::AdminFile;
+use crate::membership::clock::CheckedClock;
+use crate::network::links;
+use crate::replicas::audit::Auditor;
+use crate::secure::AdminFile;
 use purlin_base::types::{NodeId, TimestampMs};
 use purlin_broker::delivery::Delivery;
 use purlin_broker::handles::Handles;
+use purlin_catalog::CatalogService;
 use purlin_registry::Registry;
 use purlin_rpc::{Caller, ControlHandler, Declined, Payload};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,18 +15,18 @@ use std::sync::{Arc, OnceLock, Weak};
 /// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
 /// want to join.
 #[derive(Debug)]
-pub(super) struct ControlService {
-    pub(super) handles: Arc<Handles>,
-    pub(super) delivery: Arc<Delivery>,
-    pub(super) mirrors: Arc<purlin_mirror::Node>,
-    pub(super) clock: Arc<CheckedClock>,
-    pub(super) links: Arc<links::Monitor>,
+pub(crate) struct ControlService {
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) mirrors: Arc<purlin_mirror::Node>,
+    pub(crate) clock: Arc<CheckedClock>,
+    pub(crate) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
-    pub(super) auditor: OnceLock<Arc<Auditor>>,
-    pub(super) registry: Arc<Registry>,
-    pub(super) catalog: OnceLock<Weak<CatalogService>>,
+    pub(crate) auditor: OnceLock<Arc<Auditor>>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) catalog: OnceLock<Weak<CatalogService>>,
     /// Present on a secure node.
-    pub(super) admin_file: Option<AdminFile>,
+    pub(crate) admin_file: Option<AdminFile>,
 }
 
 impl ControlHandler for ControlService {
@@ -49,7 +49,7 @@ impl ControlHandler for ControlService {
 
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
-        super::catalog::serve_peer(
+        purlin_catalog::serve_peer(
             &self.catalog.get().and_then(Weak::upgrade).ok_or_else(starting)?,
             &request,
         )
@@ -61,7 +61,7 @@ impl ControlHandler for ControlService {
     }
 
     async fn lag(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        super::lag::serve_peer(&self.handles, &request).await
+        crate::background::lag::serve_peer(&self.handles, &request).await
     }
 
     async fn login(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

@@ -48,7 +48,7 @@ impl Dialer for AsCaller {
 }
 
 /// A client that starts at this node, and whose connections all act as `caller`.
-pub(super) fn connect(
+pub(crate) fn connect(
     handles: &Arc<Handles>,
     caller: &Session,
     options: ClusterOptions,

@@ -1,8 +1,10 @@
 //! Connects the HTTP port to this node, and serves the connections that nodes open for their callers.
 
+use super::delegation;
 use super::http_topics::LocalTopics;
-use super::listeners::Listeners;
-use super::{Error, delegation, web_ports};
+use crate::Error;
+use crate::network::listeners::Listeners;
+use crate::network::web_ports;
 use futures::future::BoxFuture;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
@@ -40,7 +42,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 
 /// A node's part in HTTP. Until its port is opened or another node calls, it is only these fields.
-pub(super) struct Gateway {
+pub(crate) struct Gateway {
     node: Arc<Node>,
     port: OnceLock<Arc<Port>>,
     address: OnceLock<SocketAddr>,
@@ -61,7 +63,7 @@ impl fmt::Debug for Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(
+    pub(crate) fn new(
         handles: &Arc<Handles>,
         kafka: Arc<kafka::Metrics>,
         topics: LocalTopics,
@@ -82,20 +84,20 @@ impl Gateway {
         gateway
     }
 
-    pub(super) fn delegated(&self) -> Arc<Delegated> {
+    pub(crate) fn delegated(&self) -> Arc<Delegated> {
         Arc::clone(&self.node.delegated)
     }
 
-    pub(super) fn topics(&self) -> &LocalTopics {
+    pub(crate) fn topics(&self) -> &LocalTopics {
         &self.node.topics
     }
 
-    pub(super) fn address(&self) -> Option<SocketAddr> {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.address.get().copied()
     }
 
     /// The admin port opens before the node has services, and uses this from then on.
-    pub(super) fn admin_responses(&self) -> &Responses {
+    pub(crate) fn admin_responses(&self) -> &Responses {
         &self.admin_responses
     }
 
@@ -104,7 +106,7 @@ impl Gateway {
     }
 
     /// Serves the port, if there is one, once the node accepts Kafka clients.
-    pub(super) fn open(
+    pub(crate) fn open(
         &self,
         config: &NodeConfig,
         trust: Option<&Trust>,
@@ -131,22 +133,22 @@ impl Gateway {
         Ok(())
     }
 
-    pub(super) async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         if let Some(port) = self.port.get() {
             port.stop().await;
         }
     }
 
-    pub(super) fn memory(&self) -> impl Iterator<Item = (Pool, usize)> {
+    pub(crate) fn memory(&self) -> impl Iterator<Item = (Pool, usize)> {
         self.port.get().into_iter().flat_map(|port| port.memory().held())
     }
 
     /// What the admin port and the HTTP port hold of the pool `listings`.
-    pub(super) fn listing_bytes(&self) -> usize {
+    pub(crate) fn listing_bytes(&self) -> usize {
         self.admin_responses.held() + self.port.get().map_or(0, |port| port.responses().held())
     }
 
-    pub(super) fn export_metrics(&self, out: &mut Page) {
+    pub(crate) fn export_metrics(&self, out: &mut Page) {
         let Some(port) = self.port.get() else { return };
         let open = self.node.delegated.sockets();
         let (most, _) = self.node.connection_caps(None);
@@ -155,7 +157,7 @@ impl Gateway {
         port.export_metrics(out);
     }
 
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub(crate) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
         port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
         let (total, each) = self.node.connection_caps(None);

@@ -16,7 +16,7 @@ use purlin_storage::Shared;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-pub(super) struct LocalTopics {
+pub(crate) struct LocalTopics {
     node: Arc<Handles>,
     pools: Arc<Pools>,
     logs: Arc<Shared>,
@@ -33,11 +33,11 @@ struct Resolved {
 }
 
 impl LocalTopics {
-    pub(super) fn new(node: Arc<Handles>, pools: Arc<Pools>, logs: Arc<Shared>) -> Self {
+    pub(crate) fn new(node: Arc<Handles>, pools: Arc<Pools>, logs: Arc<Shared>) -> Self {
         Self { node, pools, logs, registry: OnceLock::new(), resolved: Mutex::default() }
     }
 
-    pub(super) fn use_registry(&self, registry: &Arc<Registry>) {
+    pub(crate) fn use_registry(&self, registry: &Arc<Registry>) {
         self.registry.get_or_init(|| Arc::clone(registry));
     }
 }
@@ -49,7 +49,7 @@ fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
         id: topic.id,
         leaders: topic.partitions().map(|(_, partition)| partition.leader).collect(),
         growths: growth::of(image.state(), topic),
-        key_lifetime_ms: super::idempotency::lifetime_ms(node),
+        key_lifetime_ms: crate::background::idempotency::lifetime_ms(node),
         batch_bytes_max: config.message_bytes_max.min(config.segment_bytes).try_into().unwrap_or(0),
         is_compacted: config.compact,
         timestamp_skew_ms: match config.log_append_time {

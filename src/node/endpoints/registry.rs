@@ -1,9 +1,9 @@
 //! Connects the schema registry to this node.
 
-use super::Error;
-use super::listeners::Listeners;
-use super::tasks::Task;
-use super::web_ports::{REGISTRY, refresh};
+use crate::Error;
+use crate::network::listeners::Listeners;
+use crate::network::web_ports::{REGISTRY, refresh};
+use crate::tasks::Task;
 use purlin_broker::handles::Handles;
 use purlin_http_server::Guard;
 use purlin_registry::{Port, Registry, Url};
@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 /// The registry of a running node.
 #[derive(Debug)]
-pub(super) struct Running {
-    pub(super) registry: Arc<Registry>,
+pub(crate) struct Running {
+    pub(crate) registry: Arc<Registry>,
     /// Of its HTTP port.
-    pub(super) address: Option<SocketAddr>,
+    pub(crate) address: Option<SocketAddr>,
 }
 
 /// Starts the registry on the current runtime. Its task ends with the shutdown.
-pub(super) fn launch(
+pub(crate) fn launch(
     handles: &Arc<Handles>,
     config: &NodeConfig,
     trust: Option<Arc<Trust>>,

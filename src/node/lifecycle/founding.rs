@@ -7,11 +7,11 @@
 //!
 //! Must never: take silence for an answer, or touch the data directory.
 
-use super::Error;
-use super::admin::guard::Guard;
-use super::admin::{self, Probes};
-use super::join::{PAUSE, other_protocol, query_affiliation};
-use super::ports::{Ports, listen};
+use crate::Error;
+use crate::membership::join::{PAUSE, other_protocol, query_affiliation};
+use crate::monitoring::admin::{self, Probes};
+use crate::network::admin_guard::Guard;
+use crate::network::ports::{Ports, listen};
 use futures::future::{join, join_all};
 use purlin_base::env::{rng, shutdown};
 use purlin_base::types::IncarnationId;
@@ -28,11 +28,11 @@ const STAGE: &str =
     "starting: waiting for a majority of the seeds to say that they have no cluster";
 
 /// What a founder shows to the outside while it waits.
-pub(super) struct Lobby {
-    pub(super) guard: Option<Guard>,
-    pub(super) ports: Ports,
+pub(crate) struct Lobby {
+    pub(crate) guard: Option<Guard>,
+    pub(crate) ports: Ports,
     /// Called once the ports are bound.
-    pub(super) bound: fn(),
+    pub(crate) bound: fn(),
 }
 
 /// Returns once this node may found a cluster, however long that takes. The last `uncounted` seeds
@@ -40,7 +40,7 @@ pub(super) struct Lobby {
 ///
 /// # Errors
 /// When a seed is a member of a cluster, or no node at all: that one could never answer.
-pub(super) async fn await_majority(
+pub(crate) async fn await_majority(
     config: &NodeConfig,
     uncounted: usize,
     lobby: Lobby,

@@ -1,31 +1,34 @@
 //! The start: directory, listeners, metadata, migration, registration, partitions, clients.
 
-use super::admin::{self, Probes};
-use super::audit::Auditor;
-use super::broker::{Broker, Gone};
-use super::clock::{self, CheckedClock};
-use super::data_dir::{self, DataDir};
-use super::join::{self, Candidate, Joiner, Seeding};
-use super::lifecycle::{Parts, RunningNode, Signals};
-use super::listeners::Listeners;
-use super::maintenance::{self, NodeNotices};
-use super::migration::{self, Guest, Migration};
-use super::ownership::{Applicant, Ownership};
-use super::peers::PoolPeers;
-use super::pod::Pod;
-use super::ports::{Ports, listen};
-use super::provisioning::Provisioner;
-use super::reconcile::{Reconciler, removal};
-use super::replica_service::ReplicaService;
-use super::running::Services;
-use super::secure::{self, AdminFile, Security, Upkeep};
-use super::services::ControlService;
-use super::tasks::Task;
-use super::vitals::Phase;
-use super::{
-    Error, advertise, changes, cleaner, controller_requests, defaults, discovery, founding, health,
-    lag, outage, registry, replenish, version,
-};
+use super::{Parts, RunningNode, Signals, founding};
+use crate::Error;
+use crate::background::maintenance::{self, NodeNotices};
+use crate::background::{cleaner, defaults, lag};
+use crate::data_dir::{self, DataDir};
+use crate::endpoints::control::ControlService;
+use crate::endpoints::registry;
+use crate::membership::broker::{Broker, Gone};
+use crate::membership::clock::{self, CheckedClock};
+use crate::membership::join::{self, Candidate, Joiner, Seeding};
+use crate::membership::migration::{self, Guest, Migration};
+use crate::membership::ownership::{Applicant, Ownership};
+use crate::membership::peers::PoolPeers;
+use crate::membership::pod::Pod;
+use crate::membership::provisioning::Provisioner;
+use crate::membership::{changes, discovery, replenish, version};
+use crate::monitoring::admin::{self, Probes};
+use crate::monitoring::health;
+use crate::monitoring::services::Services;
+use crate::network::advertise;
+use crate::network::listeners::Listeners;
+use crate::network::ports::{Ports, listen};
+use crate::network::replica_service::ReplicaService;
+use crate::replicas::audit::Auditor;
+use crate::replicas::reconcile::{Reconciler, removal};
+use crate::replicas::{controller_requests, outage};
+use crate::secure::{self, AdminFile, Security, Upkeep};
+use crate::tasks::Task;
+use crate::vitals::Phase;
 use purlin_base::env::batch_waker::BatchWaker;
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::env::descriptors::{self, Shares};
@@ -98,7 +101,7 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
     start_with(config, Options::default())
 }
 
-pub(super) fn start_with(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
+pub(crate) fn start_with(config: NodeConfig, options: Options) -> Result<RunningNode, Error> {
     let launched = launch(config, options, Seeding::default(), Host::Program)?;
     let mut node = launched.expect("invariant: only a signal interrupts a launch");
     node.become_ready(std::future::pending())?;
@@ -358,7 +361,7 @@ impl Startup {
             delivery: Delivery::new(Arc::clone(&handles)),
             handles: Arc::clone(&handles),
             clock: Arc::clone(&self.checked_clock),
-            links: Arc::new(super::links::Monitor::new(broker.node_id())),
+            links: Arc::new(crate::network::links::Monitor::new(broker.node_id())),
             auditor: OnceLock::new(),
             admin_file: self.admin_file(),
             catalog: OnceLock::new(),
@@ -988,14 +991,14 @@ impl Launched {
                 auditor: Arc::clone(&parts.services.auditor),
                 vitals: Arc::clone(vitals),
             });
-            let retention = super::history::run_retention(
+            let retention = crate::background::history::run_retention(
                 reconciler(),
                 metadata(),
                 Arc::clone(catalog),
                 Arc::clone(vitals),
                 stop(),
             );
-            let key_expiry = super::idempotency::watch(
+            let key_expiry = crate::background::idempotency::watch(
                 Arc::clone(handles),
                 Arc::clone(&parts.reconciler.shared),
                 Arc::clone(&parts.services.memory.keys),
@@ -1011,7 +1014,10 @@ impl Launched {
                     outage::record_watermarks(Arc::clone(quorum), stop()),
                 ),
                 spawn::spawn("upkeep", maintenance::keep_up(reconciler(), metadata(), stop())),
-                spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.services), stop())),
+                spawn::spawn(
+                    "memory",
+                    crate::monitoring::memory::watch(Arc::clone(&parts.services), stop()),
+                ),
                 spawn::spawn("idempotency keys", key_expiry),
                 spawn::spawn(
                     "group lags",
@@ -1020,7 +1026,7 @@ impl Launched {
                 spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
                 spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),
                 spawn::spawn("mirrors", Arc::clone(mirrors).run(stop())),
-                spawn::spawn("catalog", super::catalog::maintain(Arc::clone(catalog), stop())),
+                spawn::spawn("catalog", purlin_catalog::maintain(Arc::clone(catalog), stop())),
             ]);
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
@@ -1123,7 +1129,7 @@ async fn follow(
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
-pub(super) fn run(
+pub(crate) fn run(
     config: NodeConfig,
     security: secure::Options,
     seeding: Seeding,

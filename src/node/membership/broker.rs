@@ -3,9 +3,9 @@
 //! Invariant: a heartbeat says `ready` only once every partition that the metadata put here is
 //! open or noted as failed.
 
-use super::Error;
 use super::peers::PoolPeers;
 use super::seeds::SeedCheck;
+use crate::Error;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
@@ -29,18 +29,18 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 /// How this node stands with the controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct RegistrationStatus {
+pub(crate) struct RegistrationStatus {
     /// Whether the controller said, lately, that this node may lead.
-    pub(super) unfenced: bool,
+    pub(crate) unfenced: bool,
     /// Whether this node may stop: it leads nothing that others could lead.
-    pub(super) may_stop: bool,
+    pub(crate) may_stop: bool,
     /// Why this node must end: it was removed, or another process has its id.
-    pub(super) gone: Option<Gone>,
+    pub(crate) gone: Option<Gone>,
 }
 
 /// Why this node must end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Gone {
+pub(crate) enum Gone {
     /// The cluster has removed this node.
     Removed(String),
     /// No later start of this directory can be taken either, for another reason.
@@ -72,13 +72,13 @@ impl From<Gone> for Error {
 
 /// This process as a broker.
 #[derive(Debug)]
-pub(super) struct Broker {
-    pub(super) metadata: purlin_metadata::Handle,
-    pub(super) peers: Arc<PoolPeers>,
-    pub(super) clock: Arc<dyn Clock>,
+pub(crate) struct Broker {
+    pub(crate) metadata: purlin_metadata::Handle,
+    pub(crate) peers: Arc<PoolPeers>,
+    pub(crate) clock: Arc<dyn Clock>,
     /// What is registered; the time is put in anew each time.
-    pub(super) registration: RegisterBroker,
-    pub(super) seeds: SeedCheck,
+    pub(crate) registration: RegisterBroker,
+    pub(crate) seeds: SeedCheck,
     epoch: AtomicI64,
     /// Counts the controller's responses.
     responses: AtomicU64,
@@ -90,7 +90,7 @@ pub(super) struct Broker {
 }
 
 impl Broker {
-    pub(super) fn new(
+    pub(crate) fn new(
         metadata: purlin_metadata::Handle,
         peers: Arc<PoolPeers>,
         clock: Arc<dyn Clock>,
@@ -113,27 +113,27 @@ impl Broker {
     }
 
     /// The node.
-    pub(super) fn node_id(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         self.registration.node_id
     }
 
     /// The registration that counts now.
-    pub(super) fn epoch(&self) -> BrokerEpoch {
+    pub(crate) fn epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.epoch.load(Ordering::Acquire))
     }
 
     /// A number that changes whenever a controller responds.
-    pub(super) fn responses(&self) -> u64 {
+    pub(crate) fn responses(&self) -> u64 {
         self.responses.load(Ordering::Relaxed)
     }
 
     /// How this node stands with the controller.
-    pub(super) fn status(&self) -> watch::Receiver<RegistrationStatus> {
+    pub(crate) fn status(&self) -> watch::Receiver<RegistrationStatus> {
         self.status.subscribe()
     }
 
     /// Says that this node is out: it was removed, or replaced.
-    pub(super) fn gone(&self, why: Gone) {
+    pub(crate) fn gone(&self, why: Gone) {
         self.status.send_if_modified(|status| {
             let first = status.gone.is_none();
             status.gone.get_or_insert(why);
@@ -142,7 +142,7 @@ impl Broker {
     }
 
     /// Announces this start of the node, and retries until a controller responds or `limit` is over.
-    pub(super) async fn register(&self, limit: Option<Duration>) -> Result<BrokerEpoch, Error> {
+    pub(crate) async fn register(&self, limit: Option<Duration>) -> Result<BrokerEpoch, Error> {
         let begun = Instant::now();
         let mut reported_at = Instant::now();
         let mut last;
@@ -217,25 +217,25 @@ impl Broker {
     }
 
     /// Says from now on that this node holds what it should and can serve.
-    pub(super) fn set_ready(&self) {
+    pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
         self.soon.notify_one();
     }
 
     /// Reports the condition of the disk. The controller demotes a broker with a bad one.
-    pub(super) fn set_disk_healthy(&self, healthy: bool) {
+    pub(crate) fn set_disk_healthy(&self, healthy: bool) {
         self.disk_healthy.store(healthy, Ordering::Release);
         self.soon.notify_one();
     }
 
     /// Waits until the controller lets this node lead.
-    pub(super) async fn unfenced(&self) {
+    pub(crate) async fn unfenced(&self) {
         // The sender lives as long as `self`.
         let _ = self.status().wait_for(|now| now.unfenced).await;
     }
 
     /// Waits until this node must end, and returns why.
-    pub(super) async fn ended(&self) -> Error {
+    pub(crate) async fn ended(&self) -> Error {
         let mut status = self.status();
         let gone = status.wait_for(|now| now.gone.is_some()).await;
         let unknown = || Gone::ForNow("its heartbeats ended".to_owned());
@@ -243,7 +243,7 @@ impl Broker {
     }
 
     /// Tells the controller over and over that this node lives, until the shutdown.
-    pub(super) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
+    pub(crate) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
         // An answer that takes longer than some intervals is not worth waiting for.
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
@@ -310,7 +310,7 @@ impl Broker {
     }
 
     /// Asks the controller from now on to move away what this node leads.
-    pub(super) fn request_stop(&self) {
+    pub(crate) fn request_stop(&self) {
         self.leaving.store(true, Ordering::Release);
         self.soon.notify_one();
     }

@@ -15,7 +15,7 @@ use purlin_settings::{BROKER, listed};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Follows the metadata until the shutdown.
-pub(super) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
+pub(crate) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
     let mut news = metadata.subscribe();
     let mut before = metadata.image();
     loop {

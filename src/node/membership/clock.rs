@@ -43,7 +43,7 @@ const JUMP_MS_MIN: u64 = CLOCK_CALL_MS;
 
 /// The result of comparing the own clock with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClockStatus {
+pub(crate) enum ClockStatus {
     /// It agrees with at least half of them, or there are none.
     Trusted,
     /// None has been read yet, or none since it jumped.
@@ -56,7 +56,7 @@ pub(super) enum ClockStatus {
 
 /// A clock that knows whether the other nodes agree with it.
 #[derive(Debug)]
-pub(super) struct CheckedClock {
+pub(crate) struct CheckedClock {
     own: Arc<dyn Clock>,
     readings: Mutex<Readings>,
     /// The lowest and the highest origin that was read, or [`NO_ORIGIN`]. While the own clock agrees
@@ -197,7 +197,7 @@ impl Readings {
 
 impl CheckedClock {
     /// It is not trusted before the first call of [`Self::due`].
-    pub(super) fn new(own: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
         Self {
             own,
             readings: Mutex::default(),
@@ -208,7 +208,7 @@ impl CheckedClock {
     }
 
     /// Returns once another clock has confirmed this one, or all have been asked and one has responded.
-    pub(super) async fn compared(&self) {
+    pub(crate) async fn compared(&self) {
         // The sender lives in `self`.
         let _ = self.is_compared.subscribe().wait_for(|is_compared| *is_compared).await;
     }
@@ -259,17 +259,17 @@ impl CheckedClock {
     }
 
     /// The machine's time, which is what other nodes compare with.
-    pub(super) fn own_time(&self) -> TimestampMs {
+    pub(crate) fn own_time(&self) -> TimestampMs {
         self.own.now()
     }
 
-    pub(super) fn status(&self) -> ClockStatus {
+    pub(crate) fn status(&self) -> ClockStatus {
         let (readings, origin_ms) = self.followed();
         readings.status(origin_ms, self.own.monotonic_ms())
     }
 
     /// Follows the cluster's membership, and returns the nodes whose clocks should be read now.
-    pub(super) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
+    pub(crate) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
         let ids = image.brokers().map(|broker| broker.id);
         let mut others: Vec<NodeId> = ids.filter(|id| *id != node).collect();
         let at_ms = self.own.monotonic_ms();
@@ -295,7 +295,7 @@ impl CheckedClock {
     }
 
     /// Records another node's time, which was requested at `requested_at_ms` on the monotonic clock.
-    pub(super) fn record(&self, node: NodeId, time: TimestampMs, requested_at_ms: i64) {
+    pub(crate) fn record(&self, node: NodeId, time: TimestampMs, requested_at_ms: i64) {
         let taken_at_ms = self.own.monotonic_ms();
         let read_ms = self.own.elapsed_ms() - (taken_at_ms - requested_at_ms) / 2;
         let reading = Reading { origin_ms: time.0.saturating_sub(read_ms), taken_at_ms };
@@ -347,7 +347,7 @@ impl Clock for CheckedClock {
 }
 
 /// Reads the other nodes' clocks until the shutdown.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     clock: Arc<CheckedClock>,
     broker: Arc<Broker>,
     pool: Pool,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Asks the seeds who they are while no controller is in contact, until the shutdown.
-pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
+pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
     let checking = broker.seeds.watch(&broker, &seeds);
     let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
     let searching = async {
@@ -44,7 +44,7 @@ async fn query(broker: &Broker, seed: &str) {
 }
 
 /// Why this node must stop, if the cluster at `address` is a later generation of its own.
-pub(super) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<Gone> {
+pub(crate) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<Gone> {
     theirs.supersedes(ours).then(|| {
         Gone::ForGood(format!(
             "the cluster was recovered as {theirs}, and this node belongs to the previous \

@@ -1,8 +1,8 @@
 //! Asking a cluster to be let in.
 
-use super::Error;
-use super::data_dir::DataDir;
 use super::migration::Guest;
+use crate::Error;
+use crate::data_dir::DataDir;
 use crate::limits::FOUNDING_RESPONSE_MS_MAX;
 use futures::future::join_all;
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
 /// Between two rounds over the seeds.
-pub(super) const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 /// How long one seed may take over its answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -31,18 +31,18 @@ pub struct Seeding {
 }
 
 /// A node that waits for its seeds to let it in.
-pub(super) struct Candidate<'a> {
-    pub(super) own: Newcomer,
-    pub(super) seeds: Vec<HostPort>,
-    pub(super) is_patient: bool,
+pub(crate) struct Candidate<'a> {
+    pub(crate) own: Newcomer,
+    pub(crate) seeds: Vec<HostPort>,
+    pub(crate) is_patient: bool,
     /// Its rpc port, unless a cluster has admitted the directory before.
-    pub(super) port: Option<&'a TcpListener>,
+    pub(crate) port: Option<&'a TcpListener>,
 }
 
 impl Candidate<'_> {
     /// Repeats `attempt` while waiting can help. Meanwhile the port says that this node has no
     /// cluster, which a founder needs to hear.
-    pub(super) async fn persist<T>(
+    pub(crate) async fn persist<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -68,17 +68,17 @@ impl Candidate<'_> {
 }
 
 /// What a joiner has to say for itself.
-pub(super) struct Joiner<'a> {
-    pub(super) incarnation: IncarnationId,
+pub(crate) struct Joiner<'a> {
+    pub(crate) incarnation: IncarnationId,
     /// Where other nodes reach this one, as `host:port`.
-    pub(super) rpc: &'a str,
+    pub(crate) rpc: &'a str,
     /// The id that it would like to have.
-    pub(super) wanted: Option<NodeId>,
+    pub(crate) wanted: Option<NodeId>,
     /// Without `wanted`, the id that it takes if that is free.
-    pub(super) preferred: Option<NodeId>,
-    pub(super) trust: Option<&'a Trust>,
+    pub(crate) preferred: Option<NodeId>,
+    pub(crate) trust: Option<&'a Trust>,
     /// Asks whether a seed's cluster needs a migration.
-    pub(super) guest: &'a Guest,
+    pub(crate) guest: &'a Guest,
 }
 
 /// What came of asking one seed.
@@ -95,7 +95,7 @@ enum JoinAttempt {
 /// Asks the seeds, over and over for a while, until the cluster has let the directory in; then
 /// writes down as what. Asking again for a directory that was let in before changes nothing, but
 /// for the address that other nodes reach it at. Returns the seed that admitted it.
-pub(super) async fn request_admission(
+pub(crate) async fn request_admission(
     dir: &mut DataDir,
     joiner: &Joiner<'_>,
 ) -> Result<HostPort, Error> {
@@ -182,14 +182,14 @@ fn other_cluster(dir: &DataDir, seed: &HostPort, theirs: ClusterId) -> Error {
 }
 
 /// The error after all seeds were `tried` in vain.
-pub(super) fn no_seed_responds(tried: BTreeMap<String, String>, begun: Instant) -> Error {
+pub(crate) fn no_seed_responds(tried: BTreeMap<String, String>, begun: Instant) -> Error {
     let tried: Vec<String> =
         tried.into_iter().map(|(seed, reason)| format!("{seed}: {reason}")).collect();
     Error::NoSeedResponds { tried: tried.join("; "), waited_s: begun.elapsed().as_secs() }
 }
 
 /// The refusal for a seed of a release that this one cannot talk to.
-pub(super) fn other_protocol(error: &purlin_rpc::Error, ours_is_older: bool) -> Error {
+pub(crate) fn other_protocol(error: &purlin_rpc::Error, ours_is_older: bool) -> Error {
     let advice = if ours_is_older {
         "upgrade purlin on this machine to the release of that node"
     } else {
@@ -249,7 +249,7 @@ async fn is_founding_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
 }
 
 /// Asks a seed whether it belongs to a cluster.
-pub(super) async fn query_affiliation(
+pub(crate) async fn query_affiliation(
     own: Newcomer,
     seed: &HostPort,
 ) -> Result<Affiliation, purlin_rpc::Error> {

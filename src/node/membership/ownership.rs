@@ -5,9 +5,9 @@
 
 mod search;
 
-use super::Error;
-use super::data_dir::{DataDir, address};
 use super::peers::PoolPeers;
+use crate::Error;
+use crate::data_dir::{DataDir, address};
 use futures::future::LocalBoxFuture;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::spawn;
@@ -32,18 +32,18 @@ const LINGER: Duration = Duration::from_secs(2);
 const OWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// The process that wants to start.
-pub(super) struct Applicant {
-    pub(super) incarnation: IncarnationId,
+pub(crate) struct Applicant {
+    pub(crate) incarnation: IncarnationId,
     /// The rpc address that it advertises.
-    pub(super) address: String,
+    pub(crate) address: String,
     /// Whether a setting names that address, which may then lead to another machine.
-    pub(super) is_address_given: bool,
-    pub(super) seeds: Vec<String>,
-    pub(super) trust: Option<Arc<Trust>>,
+    pub(crate) is_address_given: bool,
+    pub(crate) seeds: Vec<String>,
+    pub(crate) trust: Option<Arc<Trust>>,
 }
 
 /// A process's claim to the id in its directory, from its start until it has registered.
-pub(super) struct Ownership {
+pub(crate) struct Ownership {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     address: String,
@@ -54,7 +54,7 @@ pub(super) struct Ownership {
 
 impl Ownership {
     /// Decides whether the node may vote. At a new address, it first asks who else runs.
-    pub(super) async fn check(
+    pub(crate) async fn check(
         dir: &DataDir,
         disk: Arc<dyn Disk>,
         applicant: Applicant,
@@ -161,7 +161,7 @@ impl Ownership {
     }
 
     /// Runs the registration. At a new address, any sign of a duplicate meanwhile bars the directory.
-    pub(super) async fn guard(
+    pub(crate) async fn guard(
         &mut self,
         peers: &PoolPeers,
         registering: LocalBoxFuture<'_, Result<(), Error>>,
@@ -183,7 +183,7 @@ impl Ownership {
     }
 
     /// Makes this process's address the stored one.
-    pub(super) fn registered(&mut self) {
+    pub(crate) fn registered(&mut self) {
         self.record.registered_at(self.address.clone());
         self.save("");
     }

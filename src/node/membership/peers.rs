@@ -15,7 +15,7 @@ use tokio::sync::{broadcast, watch};
 
 /// The way to other nodes, over the pool's connections.
 #[derive(Debug)]
-pub(super) struct PoolPeers {
+pub(crate) struct PoolPeers {
     pool: Pool,
     /// What came of the last call to each node that failed, until one works.
     trouble: Arc<Mutex<BTreeMap<NodeId, Trouble>>>,
@@ -34,22 +34,22 @@ struct Trouble {
 }
 
 impl PoolPeers {
-    pub(super) fn new(pool: Pool) -> Self {
+    pub(crate) fn new(pool: Pool) -> Self {
         Self { pool, trouble: Default::default(), duplicate: watch::Sender::new(None) }
     }
 
     /// Notes that this process was refused because another live one has its id.
-    pub(super) fn note_duplicate(&self, report: &str) {
+    pub(crate) fn note_duplicate(&self, report: &str) {
         note_first(&self.duplicate, report);
     }
 
     /// Shows the first report of two live processes with one node id.
-    pub(super) fn duplicate(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn duplicate(&self) -> watch::Receiver<Option<String>> {
         self.duplicate.subscribe()
     }
 
     /// Who is at `address`; authenticated on a secure node.
-    pub(super) async fn identify(
+    pub(crate) async fn identify(
         &self,
         address: &str,
     ) -> Result<purlin_rpc::Identity, purlin_rpc::Error> {
@@ -58,19 +58,19 @@ impl PoolPeers {
 
     /// What other nodes said when they refused this one: that it was removed, or that another
     /// process serves with its id.
-    pub(super) fn refusal(&self) -> Option<Gone> {
+    pub(crate) fn refusal(&self) -> Option<Gone> {
         let trouble = self.trouble.lock();
         trouble.values().find_map(|one| one.refused.clone())
     }
 
     /// Why this node must stop, if the cluster removed it or was recovered without it.
-    pub(super) fn superseded(&self) -> Option<Gone> {
+    pub(crate) fn superseded(&self) -> Option<Gone> {
         let trouble = self.trouble.lock();
         trouble.values().find_map(|one| one.superseded.clone())
     }
 
     /// Which nodes were tried in vain, and why it failed, for people.
-    pub(super) fn tried(&self) -> String {
+    pub(crate) fn tried(&self) -> String {
         let trouble = self.trouble.lock();
         let all: Vec<String> =
             trouble.iter().map(|(node, one)| format!("node {node}: {}", one.text)).collect();

@@ -3,7 +3,7 @@
 //! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds the
 //! directory of a removed node joins again, and one that has replaced a node removes it.
 
-use super::{Error, data_dir};
+use crate::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};
 use purlin_base::env::{pulse, spawn};
 use purlin_metadata::state::{UnregisterBroker, succession};
@@ -21,18 +21,18 @@ const FILE: &str = "pod";
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(super) struct Pod {
+pub(crate) struct Pod {
     uid: String,
     data_dir: PathBuf,
 }
 
 impl Pod {
-    pub(super) fn of(data_dir: &Path) -> Option<Self> {
+    pub(crate) fn of(data_dir: &Path) -> Option<Self> {
         Some(Self { uid: std::env::var(POD_VARIABLE).ok()?, data_dir: data_dir.to_owned() })
     }
 
     /// Runs while the node serves.
-    pub(super) async fn run(self, metadata: purlin_metadata::Handle) {
+    pub(crate) async fn run(self, metadata: purlin_metadata::Handle) {
         let record =
             move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());
         if let Some(Err(error)) = spawn::blocking("pod", record).await {
@@ -43,7 +43,7 @@ impl Pod {
 
     /// Makes way for a new node if this one ended because it was removed. The pod in which it was
     /// removed is about to go, and must not join again.
-    pub(super) fn clear_if_removed(&self, end: &Error) {
+    pub(crate) fn clear_if_removed(&self, end: &Error) {
         let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
         if !matches!(end, Error::Removed(_)) || served_in.as_deref() == Some(self.uid.as_bytes()) {
             return;

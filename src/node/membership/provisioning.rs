@@ -22,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The work that is left.
 #[derive(Debug)]
-pub(super) struct Provisioner {
+pub(crate) struct Provisioner {
     file: PathBuf,
     /// `None` for a new node.
     earlier: Option<ConfigMap>,
@@ -33,7 +33,7 @@ pub(super) struct Provisioner {
 }
 
 impl Provisioner {
-    pub(super) fn new(provisions: &Provisions, data_dir: &Path, is_new: bool) -> Self {
+    pub(crate) fn new(provisions: &Provisions, data_dir: &Path, is_new: bool) -> Self {
         let file = data_dir.join(FILE);
         let bytes = read_small(&RealDisk, &file).ok().flatten().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
@@ -50,7 +50,7 @@ impl Provisioner {
     }
 
     /// Returns whether all is done. A topic may have to wait for further nodes.
-    pub(super) async fn attempt(&mut self, node: &Handles) -> bool {
+    pub(crate) async fn attempt(&mut self, node: &Handles) -> bool {
         let outcome = self.declare(node).await.and(self.create_topics(node).await);
         let Err(obstacle) = outcome else { return true };
         if obstacle != self.obstacle {
@@ -61,7 +61,7 @@ impl Provisioner {
     }
 
     /// Repeats the attempt until it succeeds.
-    pub(super) async fn finish(mut self, node: Arc<Handles>) {
+    pub(crate) async fn finish(mut self, node: Arc<Handles>) {
         while !self.attempt(&node).await {
             pulse::sleep(RETRY_PAUSE).await;
         }

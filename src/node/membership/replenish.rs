@@ -14,7 +14,7 @@ const REPLENISH_MS: u64 = 1_000;
 /// It starts no more reassignments while this many partitions are moving.
 const REPLENISH_MOVES_MAX: usize = 1_000;
 
-pub(super) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {
+pub(crate) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {
     let replenishing = async {
         loop {
             pulse::sleep(Duration::from_millis(REPLENISH_MS)).await;

@@ -3,8 +3,8 @@
 //! Invariant: only a node whose cluster never had another member is refused or reported unhealthy.
 //! For any other node, the seed may be the one that is wrong, or an address that was reused.
 
-use super::Error;
 use super::broker::Broker;
+use crate::Error;
 use crate::limits::FOUNDING_RESPONSE_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::findings::SEED_CONFLICT;
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// What this node knows about the clusters of its seeds.
 #[derive(Debug, Default)]
-pub(super) struct SeedCheck {
+pub(crate) struct SeedCheck {
     /// The seeds of a `join --or-start` whose directory held a node already.
     to_join: OnceLock<Vec<HostPort>>,
     conflict: Mutex<Option<Conflict>>,
@@ -47,13 +47,13 @@ impl Conflict {
 
 impl SeedCheck {
     /// Notes that the node was told to join these seeds.
-    pub(super) fn expect_to_join(&self, seeds: Vec<HostPort>) {
+    pub(crate) fn expect_to_join(&self, seeds: Vec<HostPort>) {
         self.to_join.get_or_init(|| seeds);
     }
 
     /// Refuses a node that was told to join, and would serve a cluster of its own instead. Call it
     /// after the registration, when the metadata is current.
-    pub(super) async fn refuse_if_apart(&self, broker: &Broker) -> Result<(), Error> {
+    pub(crate) async fn refuse_if_apart(&self, broker: &Broker) -> Result<(), Error> {
         let Some(seeds) = self.to_join.get().filter(|_| was_always_alone(broker)) else {
             return Ok(());
         };
@@ -64,7 +64,7 @@ impl SeedCheck {
     }
 
     /// Asks the seeds once the node serves, and again for as long as it is alone.
-    pub(super) async fn watch(&self, broker: &Broker, seeds: &[HostPort]) {
+    pub(crate) async fn watch(&self, broker: &Broker, seeds: &[HostPort]) {
         if seeds.is_empty() {
             return;
         }
@@ -89,7 +89,7 @@ impl SeedCheck {
         *known = found;
     }
 
-    pub(super) fn finding(&self, broker: &Broker) -> Option<Finding> {
+    pub(crate) fn finding(&self, broker: &Broker) -> Option<Finding> {
         let conflict = self.conflict.lock().clone();
         conflict
             .filter(|_| was_always_alone(broker))

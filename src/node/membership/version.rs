@@ -6,8 +6,8 @@
 //! - A version that needs migration is never recorded, although a replay passes through it.
 //! - Old logs are prepared before the directory forgets which version wrote them.
 
-use super::Error;
-use super::data_dir::DataDir;
+use crate::Error;
+use crate::data_dir::DataDir;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -25,7 +25,7 @@ use std::time::Duration;
 const VERSION_RETRY_MS: u64 = 1_000;
 
 /// Starts a new cluster at the latest version, before any node is admitted.
-pub(super) async fn bootstrap(metadata: &purlin_metadata::Handle) -> Result<(), Error> {
+pub(crate) async fn bootstrap(metadata: &purlin_metadata::Handle) -> Result<(), Error> {
     // An interrupted `node init` may have got further, even under an older binary.
     if metadata.image().state().nodes().next().is_some() {
         return Ok(());
@@ -83,13 +83,13 @@ impl StoredVersion {
 
 /// Keeps the directory at the cluster's version.
 #[derive(Debug, Clone)]
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     stored: StoredVersion,
     metadata: purlin_metadata::Handle,
 }
 
 impl Recorder {
-    pub(super) fn new(
+    pub(crate) fn new(
         dir: &DataDir,
         disk: Arc<dyn Disk>,
         metadata: purlin_metadata::Handle,
@@ -112,12 +112,12 @@ impl Recorder {
     /// # Errors
     /// If the directory still needs migration, so that no partition may open. After any other
     /// failure the node keeps writing the previous release's formats, and [`Self::follow`] retries.
-    pub(super) fn record(&self) -> Result<(), Error> {
+    pub(crate) fn record(&self) -> Result<(), Error> {
         self.stored.raise(self.finalized())
     }
 
     /// Records every later upgrade, until the shutdown.
-    pub(super) async fn follow(self, mut shutdown: Shutdown) {
+    pub(crate) async fn follow(self, mut shutdown: Shutdown) {
         let mut changes = self.metadata.subscribe();
         loop {
             let retry = tokio::time::sleep(Duration::from_millis(VERSION_RETRY_MS));

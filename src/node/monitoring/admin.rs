@@ -2,19 +2,17 @@
 
 mod auth;
 mod can_stop;
-pub(super) mod guard;
 mod responses;
 
-use super::health;
-use super::metrics;
-use super::running::Services;
+use super::services::Services;
+use super::{health, metrics};
 use crate::limits::trust::ADMIN_SILENCE_MS_MAX;
+use crate::network::admin_guard::Guard;
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use guard::Guard;
 use purlin_admin_api::findings::{DISK_FULL, FENCED, NO_CONTROLLER, READ_ONLY};
 use purlin_admin_api::health::{Finding, Impact, is_ready};
 use purlin_base::env::descriptors::Shares;
@@ -41,12 +39,12 @@ const LIVELINESS_MAX: Duration = Duration::from_secs(5);
 
 /// The state of the admin port, which responds before the rest of the node exists.
 #[derive(Debug)]
-pub(super) struct Probes {
-    pub(super) started: Instant,
-    pub(super) data: Handle,
+pub(crate) struct Probes {
+    pub(crate) started: Instant,
+    pub(crate) data: Handle,
     /// Why the node is not ready until it has `services`.
-    pub(super) stage: &'static str,
-    pub(super) services: OnceLock<Arc<Services>>,
+    pub(crate) stage: &'static str,
+    pub(crate) services: OnceLock<Arc<Services>>,
 }
 
 impl Probes {
@@ -56,7 +54,7 @@ impl Probes {
 }
 
 /// Serves the admin port, which is bound to `host`, until the shutdown begins.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     host: String,
     guard: Option<Guard>,

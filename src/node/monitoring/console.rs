@@ -1,8 +1,8 @@
 //! Connects the web console to this node.
 
 use super::admin::Probes;
-use super::delegation;
 use super::health::{self, activity};
+use crate::endpoints::delegation;
 use axum::Router;
 use futures::future::BoxFuture;
 use purlin_admin_api::health::Finding;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Starts sampling traffic for the charts, and returns the console's routes.
-pub(super) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
+pub(crate) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
     spawn::spawn("traffic samples", sample(Arc::clone(probes), shutdown.clone()));
     purlin_console::routes(Arc::<Probes>::clone(probes), shutdown.clone())
 }

@@ -4,9 +4,9 @@
 //! From then on its largest holders cannot add to it.
 
 use super::health::partitions::listing;
-use super::producers::{fair_limit, producer_bytes};
-use super::running::Services;
-use super::tasks::sleep;
+use super::services::Services;
+use crate::background::producers::{fair_limit, producer_bytes};
+use crate::tasks::sleep;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::shutdown::Shutdown;
@@ -41,10 +41,10 @@ const PRODUCERS_MIN: usize = 1024;
 const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(crate) struct State {
     /// The partitions that refuse new producers.
     crowded: Mutex<Vec<String>>,
-    pub(super) keys: Arc<super::idempotency::State>,
+    pub(crate) keys: Arc<crate::background::idempotency::State>,
 }
 
 fn own_usage() -> usage::Usage {
@@ -52,7 +52,7 @@ fn own_usage() -> usage::Usage {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(crate) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     let half = services.reconciler.config.memory_budget().bytes() / 2;
     let mut settled = 0;
     let mut trimmed = Instant::now();
@@ -146,7 +146,7 @@ fn heavy_owners(services: &Services) -> Vec<(String, usize, bool)> {
     services.coordinators.admission().heavy_owners(services.reconciler.clock.monotonic_ms())
 }
 
-pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
+pub(crate) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
     let owners =
         heavy_owners(services).into_iter().filter(|owner| owner.2).map(|owner| printable(&owner.0));
     let refused = [
@@ -170,7 +170,7 @@ pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + u
 }
 
 /// Takes every partition's lock.
-pub(super) fn metrics(out: &mut Page, services: &Services) {
+pub(crate) fn metrics(out: &mut Page, services: &Services) {
     let logs = &services.reconciler;
     let budget = services.reconciler.config.memory_budget();
     let (audit_bytes, is_compacting) = services.auditor.sessions.memory();
@@ -187,7 +187,7 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
         .chain([(Pool::IDEMPOTENCY_KEYS, services.memory.keys.bytes())])
         .chain(services.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
-    let keys = super::cleaner::keys_bytes_max(&services.reconciler, &services.metadata);
+    let keys = crate::background::cleaner::keys_bytes_max(&services.reconciler, &services.metadata);
     pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));
     pools.extend(services.tiering.memory());
 

@@ -2,8 +2,8 @@
 //!
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
-use super::lag::Reading;
-use super::running::Services;
+use super::services::Services;
+use crate::background::lag::Reading;
 use purlin_admin_api::health::{Finding, Impact, is_ready};
 use purlin_admin_api::queues::QueueFigures;
 use purlin_base::env::{spawn, usage};
@@ -12,9 +12,9 @@ use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::NodeId;
 use purlin_broker::delivery::state::Totals;
 use purlin_broker::kafka;
-use purlin_broker::tiering::{PartitionStatus, Status};
 use purlin_metadata::state::Partition;
 use purlin_storage::WalStats;
+use purlin_tiering::{PartitionStatus, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -29,7 +29,7 @@ fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L
 }
 
 /// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
-pub(super) fn forget_deleted_topics(services: &Services) {
+pub(crate) fn forget_deleted_topics(services: &Services) {
     if let Some(recorder) = metrics::current() {
         let image = services.metadata.image();
         recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
@@ -37,7 +37,7 @@ pub(super) fn forget_deleted_topics(services: &Services) {
 }
 
 /// Everything, as text.
-pub(super) fn render(services: &Services, findings: &[Finding]) -> String {
+pub(crate) fn render(services: &Services, findings: &[Finding]) -> String {
     let mut out = Page::default();
     process(&mut out, services.vitals.started);
     clients(&mut out, &services.kafka);
@@ -72,12 +72,12 @@ pub(super) fn render(services: &Services, findings: &[Finding]) -> String {
     tiering(&mut out, &services.tiering.status());
     replication(&mut out, services);
     metadata(&mut out, services);
-    super::rebalance::metrics(&mut out, &services.metadata);
+    crate::background::rebalance::metrics(&mut out, &services.metadata);
     out.finish()
 }
 
 /// The metrics of a node that has not loaded its metadata yet.
-pub(super) fn render_starting(started: Instant, findings: &[Finding]) -> String {
+pub(crate) fn render_starting(started: Instant, findings: &[Finding]) -> String {
     let mut out = Page::default();
     process(&mut out, started);
     health(&mut out, findings);

@@ -1,19 +1,19 @@
 //! The handles of a running node that its reports read.
 
-use super::audit::Auditor;
-use super::broker::Broker;
-use super::catalog::CatalogService;
-use super::clock::CheckedClock;
-use super::http::Gateway;
-use super::http_topics::LocalTopics;
-use super::lag::Lags;
-use super::outage::QuorumMonitor;
-use super::reconcile::Reconciler;
-use super::vitals::Vitals;
+use crate::background::lag::Lags;
+use crate::endpoints::http::Gateway;
+use crate::endpoints::http_topics::LocalTopics;
+use crate::membership::broker::Broker;
+use crate::membership::clock::CheckedClock;
+use crate::replicas::audit::Auditor;
+use crate::replicas::outage::QuorumMonitor;
+use crate::replicas::reconcile::Reconciler;
+use crate::vitals::Vitals;
 use purlin_broker::delivery::Delivery;
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka;
-use purlin_broker::tiering::Tiering;
+use purlin_catalog::CatalogService;
+use purlin_tiering::Tiering;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -21,27 +21,27 @@ use std::time::Instant;
 /// Health, metrics and the console report on the whole node, so they need a handle to each service.
 /// The services themselves never get this: each is given the few handles that it uses.
 #[derive(Debug)]
-pub(super) struct Services {
-    pub(super) vitals: Arc<Vitals>,
-    pub(super) traffic: super::health::activity::History,
-    pub(super) handles: Arc<Handles>,
-    pub(super) kafka: Arc<kafka::Metrics>,
-    pub(super) http: Arc<Gateway>,
-    pub(super) pools: Arc<kafka::Pools>,
-    pub(super) reconciler: Arc<Reconciler>,
-    pub(super) broker: Arc<Broker>,
-    pub(super) delivery: Arc<Delivery>,
-    pub(super) mirrors: Arc<purlin_mirror::Node>,
-    pub(super) tiering: Arc<Tiering>,
-    pub(super) catalog: Arc<CatalogService>,
-    pub(super) auditor: Arc<Auditor>,
-    pub(super) clock: Arc<CheckedClock>,
-    pub(super) links: Arc<super::links::Monitor>,
+pub(crate) struct Services {
+    pub(crate) vitals: Arc<Vitals>,
+    pub(crate) traffic: super::health::activity::History,
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) kafka: Arc<kafka::Metrics>,
+    pub(crate) http: Arc<Gateway>,
+    pub(crate) pools: Arc<kafka::Pools>,
+    pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) mirrors: Arc<purlin_mirror::Node>,
+    pub(crate) tiering: Arc<Tiering>,
+    pub(crate) catalog: Arc<CatalogService>,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) clock: Arc<CheckedClock>,
+    pub(crate) links: Arc<crate::network::links::Monitor>,
     /// How far groups are behind.
-    pub(super) lags: Arc<Lags>,
-    pub(super) memory: super::memory::State,
-    pub(super) quorum: Arc<QuorumMonitor>,
-    pub(super) registry: OnceLock<super::registry::Running>,
+    pub(crate) lags: Arc<Lags>,
+    pub(crate) memory: super::memory::State,
+    pub(crate) quorum: Arc<QuorumMonitor>,
+    pub(crate) registry: OnceLock<crate::endpoints::registry::Running>,
 }
 
 impl Deref for Services {
@@ -53,12 +53,12 @@ impl Deref for Services {
 }
 
 impl Services {
-    pub(super) fn new(
+    pub(crate) fn new(
         started: Instant,
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
         auditor: Arc<Auditor>,
-        control: &super::services::ControlService,
+        control: &crate::endpoints::control::ControlService,
     ) -> Self {
         let pools = Arc::new(kafka::Pools::new(reconciler.config.memory_budget()));
         let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));

@@ -16,7 +16,7 @@ const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\
 pub(crate) struct Guard {
     config: Arc<ServerConfig>,
     /// During a migration the port also serves plain HTTP, and needs no login.
-    pub(super) allows_plaintext: bool,
+    pub(crate) allows_plaintext: bool,
 }
 
 /// The node's current certificate, or a temporary one while it has none.
@@ -46,7 +46,7 @@ impl Guard {
         Ok(Self { config: Arc::new(config), allows_plaintext })
     }
 
-    pub(super) fn into_tls(self) -> Tls {
+    pub(crate) fn into_tls(self) -> Tls {
         Tls {
             name: "admin",
             refusal: (!self.allows_plaintext).then_some(USE_HTTPS),

@@ -1,6 +1,6 @@
 //! What clients are told to connect to, and whether that works from here.
 
-use super::Error;
+use crate::Error;
 use purlin_admin_api::findings::ADDRESS_SHARED;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::platform;
@@ -30,7 +30,7 @@ fn as_set(wanted: &HostPort, bound: SocketAddr) -> HostPort {
 
 /// The address that clients are told: as set, or the bound one; behind a listener on all addresses,
 /// the machine's name.
-pub(super) fn advertised(
+pub(crate) fn advertised(
     bind: &HostPort,
     wanted: Option<&HostPort>,
     bound: SocketAddr,
@@ -47,7 +47,7 @@ pub(super) fn advertised(
 
 /// The address that other nodes are told: as set, or the bound one; behind a listener on all addresses,
 /// the host that clients are told, or the machine's name.
-pub(super) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort {
+pub(crate) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort {
     if let Some(wanted) = &config.advertise_rpc {
         return as_set(wanted, bound);
     }
@@ -59,7 +59,7 @@ pub(super) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort
     HostPort { host, port: bound.port() }
 }
 
-pub(super) fn machine_name() -> String {
+pub(crate) fn machine_name() -> String {
     Some(platform::host_name())
         .filter(|name| !name.is_empty())
         .unwrap_or_else(|| "localhost".to_owned())
@@ -67,7 +67,7 @@ pub(super) fn machine_name() -> String {
 
 /// Tries to connect to the advertised address, and warns when that fails: clients get this address
 /// with their first answer, and cannot go on without it.
-pub(super) async fn check(advertised: HostPort) {
+pub(crate) async fn check(advertised: HostPort) {
     let timeout = Duration::from_millis(ADVERTISED_CHECK_MS_MAX);
     let target = (advertised.host.as_str(), advertised.port);
     let reason = match tokio::time::timeout(timeout, tokio::net::TcpStream::connect(target)).await {
@@ -83,7 +83,7 @@ pub(super) async fn check(advertised: HostPort) {
 
 /// Refuses a new node whose advertised rpc address belongs to a running one, because no peer could
 /// reach it. Call it before this node listens: whoever responds is then another.
-pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
+pub(crate) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
     let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
         return Ok(());
     };
@@ -101,7 +101,7 @@ pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
 }
 
 /// The ways in which another node's listeners strand the clients of ours.
-pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
+pub(crate) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
     let conflict = |own: &Endpoint| {
         let Endpoint { listener: name, host, port, .. } = own;
         Some(match theirs.iter().find(|their| their.listener == *name) {
@@ -138,7 +138,7 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
 
 /// Reports this node's addresses that another live node advertises too. A node that is down does
 /// not count, because its replacement may take over its address.
-pub(super) fn findings(handles: &Handles) -> Vec<Finding> {
+pub(crate) fn findings(handles: &Handles) -> Vec<Finding> {
     let image = handles.metadata.image();
     let node = handles.node;
     let statics = handles.statics();

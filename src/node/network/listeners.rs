@@ -1,7 +1,8 @@
 //! The client listeners of a running node: binding them, and keeping certificates and keys current.
 
 use super::ports::{self, Ports};
-use super::{Error, advertise, web_ports};
+use super::{advertise, web_ports};
+use crate::Error;
 use crate::limits::login::CERTIFICATE_CHECK_MS;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -24,12 +25,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
 
 /// The bound listeners; there is at least one.
 #[derive(Debug)]
-pub(super) struct Listeners {
+pub(crate) struct Listeners {
     kafka: Vec<Bound>,
     /// The schema registry's port, until the registry takes it.
-    pub(super) registry: Option<ports::Listener>,
+    pub(crate) registry: Option<ports::Listener>,
     /// The HTTP port, until it is opened.
-    pub(super) http: Option<ports::Listener>,
+    pub(crate) http: Option<ports::Listener>,
     web_hosts: Vec<String>,
 }
 
@@ -75,7 +76,7 @@ pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
 
 impl Listeners {
     /// Binds every listener, and loads the operator's certificates.
-    pub(super) async fn bind(config: &NodeConfig, ports: Ports) -> Result<Self, Error> {
+    pub(crate) async fn bind(config: &NodeConfig, ports: Ports) -> Result<Self, Error> {
         let flag =
             if config.broker.get(LISTENERS.name).is_some() { "set listeners" } else { "kafka" };
         let mut all = Vec::new();
@@ -101,7 +102,7 @@ impl Listeners {
     }
 
     /// Loads the node's own certificate, which it has once it is a member.
-    pub(super) fn load_built_in(&mut self) -> Result<(), Error> {
+    pub(crate) fn load_built_in(&mut self) -> Result<(), Error> {
         for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
             bound.acceptor = load(&bound.config, true)?;
         }
@@ -109,11 +110,11 @@ impl Listeners {
     }
 
     /// The bound address of the first listener.
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.kafka[0].address
     }
 
-    pub(super) fn first_advertised(&self) -> &HostPort {
+    pub(crate) fn first_advertised(&self) -> &HostPort {
         &self.kafka[0].advertised
     }
 
@@ -122,21 +123,21 @@ impl Listeners {
     }
 
     /// The hosts that the node's certificate must name.
-    pub(super) fn advertised_hosts(&self) -> Vec<String> {
+    pub(crate) fn advertised_hosts(&self) -> Vec<String> {
         let hosts = self.advertised().map(|address| address.host.clone());
         hosts.chain(self.web_hosts.clone()).collect()
     }
 
-    pub(super) fn configs(&self) -> impl Iterator<Item = &ListenerConfig> {
+    pub(crate) fn configs(&self) -> impl Iterator<Item = &ListenerConfig> {
         self.kafka.iter().map(|bound| &bound.config)
     }
 
     /// That of the first listener that takes OAuth tokens.
-    pub(super) fn token_validator(&self) -> Option<Arc<TokenValidator>> {
+    pub(crate) fn token_validator(&self) -> Option<Arc<TokenValidator>> {
         self.kafka.iter().find_map(|bound| bound.tokens.clone())
     }
 
-    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |bound: &Bound| Endpoint {
             listener: bound.config.name.clone(),
             host: bound.advertised.host.clone(),
@@ -147,7 +148,7 @@ impl Listeners {
     }
 
     /// The values of `listeners` and `advertised.listeners`.
-    pub(super) fn describe(&self) -> [String; 2] {
+    pub(crate) fn describe(&self) -> [String; 2] {
         let list = |address: fn(&Bound) -> &HostPort| {
             let items =
                 self.kafka.iter().map(|one| format!("{}://{}", one.config.name, address(one)));
@@ -157,7 +158,7 @@ impl Listeners {
     }
 
     /// Hands the sockets to the client port.
-    pub(super) fn take(&mut self) -> Vec<(TcpListener, Listener)> {
+    pub(crate) fn take(&mut self) -> Vec<(TcpListener, Listener)> {
         let open = |bound: &mut Bound| {
             let security = bound.config.security.clone();
             let tls = security.tls.map(|settings| Tls {
@@ -174,7 +175,7 @@ impl Listeners {
 
     /// Logs settings that expose the node, or that clients will fail on. `rpc` is the address that
     /// other nodes use.
-    pub(super) fn warn(&self, rpc: Option<HostPort>) {
+    pub(crate) fn warn(&self, rpc: Option<HostPort>) {
         let is_remote = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
         for Bound { config, address, advertised, acceptor, .. } in &self.kafka {
             let name = &config.name;
@@ -230,7 +231,7 @@ impl Listeners {
 
     /// Reloads changed certificates and token keys, and compares listeners with the other nodes,
     /// until the shutdown.
-    pub(super) fn maintain(
+    pub(crate) fn maintain(
         &self,
         (here, metadata): (NodeId, purlin_metadata::Handle),
         mut shutdown: Shutdown,

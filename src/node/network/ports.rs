@@ -1,6 +1,6 @@
 //! Binds the node's ports, with an error that names the flag to change.
 
-use super::Error;
+use crate::Error;
 use purlin_settings::config::HostPort;
 use std::io;
 use std::net::SocketAddr;
@@ -35,12 +35,12 @@ impl Ports {
 }
 
 #[derive(Debug)]
-pub(super) struct Listener {
-    pub(super) socket: TcpListener,
-    pub(super) address: SocketAddr,
+pub(crate) struct Listener {
+    pub(crate) socket: TcpListener,
+    pub(crate) address: SocketAddr,
 }
 
-pub(super) async fn listen(
+pub(crate) async fn listen(
     wanted: &HostPort,
     flag: &'static str,
     ports: Ports,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// Answers followers.
 #[derive(Debug)]
-pub(super) struct ReplicaService {
-    pub(super) server: Arc<ReplicaServer>,
+pub(crate) struct ReplicaService {
+    pub(crate) server: Arc<ReplicaServer>,
 }
 
 impl ReplicaHandler for ReplicaService {

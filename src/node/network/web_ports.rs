@@ -3,9 +3,9 @@
 //! They have no security settings of their own. Each is as strict as the strictest Kafka listener,
 //! and takes the logins that the listeners take.
 
-use super::Error;
 use super::listeners::Listeners;
 use super::ports::{self, Ports};
+use crate::Error;
 use crate::limits::login::CERTIFICATE_CHECK_MS;
 use purlin_base::env::spawn;
 use purlin_broker::kafka::Delegated;
@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) struct WebPort {
+pub(crate) struct WebPort {
     /// Its name in sessions, logs and metrics.
     name: &'static str,
     title: &'static str,
@@ -27,14 +27,14 @@ pub(super) struct WebPort {
     setting: Key<Option<String>, ReadOnly>,
 }
 
-pub(super) const REGISTRY: WebPort = WebPort {
+pub(crate) const REGISTRY: WebPort = WebPort {
     name: "registry",
     title: "the schema registry",
     flag: "schema-registry",
     setting: broker::SCHEMA_REGISTRY_LISTENER,
 };
 
-pub(super) const HTTP: WebPort = WebPort {
+pub(crate) const HTTP: WebPort = WebPort {
     name: Delegated::LISTENER,
     title: "the HTTP port",
     flag: "http",
@@ -42,20 +42,20 @@ pub(super) const HTTP: WebPort = WebPort {
 };
 
 /// The hosts that the open ones are to bind.
-pub(super) fn hosts(config: &NodeConfig) -> Result<Vec<String>, config::Error> {
+pub(crate) fn hosts(config: &NodeConfig) -> Result<Vec<String>, config::Error> {
     let addresses = [REGISTRY.wanted(config)?, HTTP.wanted(config)?];
     Ok(addresses.into_iter().flatten().map(|address| address.host).collect())
 }
 
 impl WebPort {
     /// The address that the port is to bind; `None` if it is off.
-    pub(super) fn wanted(&self, config: &NodeConfig) -> Result<Option<HostPort>, config::Error> {
+    pub(crate) fn wanted(&self, config: &NodeConfig) -> Result<Option<HostPort>, config::Error> {
         let text = self.setting.get(&config.broker).filter(|text| !text.is_empty());
         let invalid = |text| bad_setting(self.setting.name, text, "write it as HOST:PORT");
         text.as_deref().map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
     }
 
-    pub(super) async fn bind(
+    pub(crate) async fn bind(
         &self,
         config: &NodeConfig,
         ports: Ports,
@@ -65,7 +65,7 @@ impl WebPort {
     }
 
     /// What the port demands of clients. Warns if that leaves `address` exposed.
-    pub(super) fn guard(
+    pub(crate) fn guard(
         &self,
         config: &NodeConfig,
         listeners: &Listeners,
@@ -94,7 +94,7 @@ fn bad_setting(key: &str, value: &str, reason: impl ToString) -> config::Error {
 }
 
 /// Adopts renewed certificates. Never ends.
-pub(super) async fn refresh(acceptor: Option<Arc<Acceptor>>) {
+pub(crate) async fn refresh(acceptor: Option<Arc<Acceptor>>) {
     let Some(acceptor) = acceptor else { return std::future::pending().await };
     loop {
         tokio::time::sleep(Duration::from_millis(CERTIFICATE_CHECK_MS)).await;

@@ -18,13 +18,13 @@ type PartitionId = (TopicId, PartitionIndex);
 
 /// The partitions whose leaders wait. Each asks again at every step, until its commit is recorded.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(crate) struct Wanted {
     partition_ids: Mutex<BTreeSet<PartitionId>>,
     added: Notify,
 }
 
 impl Wanted {
-    pub(super) fn add(&self, partition_ids: impl IntoIterator<Item = PartitionId>) {
+    pub(crate) fn add(&self, partition_ids: impl IntoIterator<Item = PartitionId>) {
         self.partition_ids.lock().extend(partition_ids);
         self.added.notify_one();
     }
@@ -36,7 +36,7 @@ impl Wanted {
 }
 
 /// The commits that leaders wait for, and that `image` lacks.
-pub(super) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
+pub(crate) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
         let commit = partition.commits().withheld_commit()?;
         let topic_id = partition.topic_id();
@@ -48,7 +48,7 @@ pub(super) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<Ad
 }
 
 /// Proposes them as they are wanted, until the shutdown.
-pub(super) async fn record(
+pub(crate) async fn record(
     wanted: &Wanted,
     table: &Table,
     metadata: &Handle,

@@ -7,9 +7,9 @@
 //!   is proposed again as it was: the leader counts with the union meanwhile, and if the change did
 //!   happen, the newer partition epoch refuses the repetition.
 
-use super::broker::Broker;
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
+use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
@@ -36,14 +36,14 @@ type PartitionId = (TopicId, PartitionIndex);
 
 /// The wishes that wait.
 #[derive(Debug, Default)]
-pub(super) struct ControllerRequests {
+pub(crate) struct ControllerRequests {
     waiting: Mutex<Waiting>,
     soon: Notify,
     /// Changes whenever failures were answered.
     reported: watch::Sender<()>,
-    pub(super) counts: Counts,
-    pub(super) evidence: Arc<Evidence>,
-    pub(super) commits: super::commits::Wanted,
+    pub(crate) counts: Counts,
+    pub(crate) evidence: Arc<Evidence>,
+    pub(crate) commits: super::commits::Wanted,
 }
 
 /// Bounded by the partitions of this node: a newer wish replaces the older one.
@@ -78,13 +78,13 @@ struct Batch {
 
 /// The part of a batch that goes into one command.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Failures { partition_ids: Vec<PartitionId>, usable: bool },
     Isrs(Vec<(PartitionId, IsrProposal)>),
 }
 
 impl Request {
-    pub(super) fn command(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> Command {
+    pub(crate) fn command(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> Command {
         match self {
             Self::Failures { partition_ids, usable } => Command::ReplicasFailed(ReplicasFailed {
                 node_id,
@@ -105,7 +105,7 @@ impl Request {
 }
 
 /// What came of a batch.
-pub(super) enum Fate<T> {
+pub(crate) enum Fate<T> {
     /// One outcome for each item.
     Responded(T),
     /// It certainly did not happen.
@@ -116,13 +116,13 @@ pub(super) enum Fate<T> {
 
 impl ControllerRequests {
     /// A leader wants another ISR.
-    pub(super) fn isr(&self, partition_id: PartitionId, proposal: IsrProposal) {
+    pub(crate) fn isr(&self, partition_id: PartitionId, proposal: IsrProposal) {
         self.waiting.lock().isr.insert(partition_id, proposal);
         self.soon.notify_one();
     }
 
     /// A replica lost its storage.
-    pub(super) fn failed(&self, partition_id: PartitionId) {
+    pub(crate) fn failed(&self, partition_id: PartitionId) {
         let mut waiting = self.waiting.lock();
         waiting.failed.insert(partition_id);
         waiting.lost.remove(&partition_id);
@@ -132,20 +132,20 @@ impl ControllerRequests {
     }
 
     /// A replica lacks records that it once had on disk: it must not be elected for them.
-    pub(super) fn lost(&self, partition_id: PartitionId) {
+    pub(crate) fn lost(&self, partition_id: PartitionId) {
         self.waiting.lock().lose(partition_id);
         self.soon.notify_one();
     }
 
     /// A replica was opened. If it had failed before, it may be in sync again once it holds everything.
-    pub(super) fn opened(&self, partition_id: PartitionId) {
+    pub(crate) fn opened(&self, partition_id: PartitionId) {
         if self.waiting.lock().out.remove(&partition_id) {
             self.lost(partition_id);
         }
     }
 
     /// A topic is gone, and what was wrong with its replicas with it.
-    pub(super) fn forget(&self, topic: TopicId) {
+    pub(crate) fn forget(&self, topic: TopicId) {
         self.waiting.lock().out.retain(|(of, _)| *of != topic);
     }
 
@@ -165,7 +165,7 @@ impl ControllerRequests {
 
     /// Takes the next batch. Its requests must be proposed in order, each followed by
     /// [`Self::completed`].
-    pub(super) fn requests(&self) -> Vec<Request> {
+    pub(crate) fn requests(&self) -> Vec<Request> {
         let Batch { isr, failed, lost } = self.take();
         // Failures first: they move leaderships, which settles the wishes of those partitions.
         [(failed, false), (lost, true)]
@@ -178,7 +178,7 @@ impl ControllerRequests {
 
     /// Handles the outcome of a request that was proposed at the image `before`. Returns false if
     /// any of it was queued again.
-    pub(super) fn completed(
+    pub(crate) fn completed(
         &self,
         request: Request,
         fate: Fate<Response>,
@@ -229,12 +229,12 @@ impl ControllerRequests {
 
     /// Waits until the controller has answered for every failure and loss that was found so far.
     /// Before that this node must not say that it is ready: it could be elected for what it lost.
-    pub(super) async fn all_reported(&self) {
+    pub(crate) async fn all_reported(&self) {
         let mut news = self.reported.subscribe();
         while !self.is_all_reported() && news.changed().await.is_ok() {}
     }
 
-    pub(super) fn is_all_reported(&self) -> bool {
+    pub(crate) fn is_all_reported(&self) -> bool {
         let waiting = self.waiting.lock();
         waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.reporting.is_empty()
     }
@@ -251,7 +251,7 @@ fn first_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> {
 }
 
 /// Proposes what waits, batch by batch, and reports leaderless logs, until the shutdown.
-pub(super) async fn carry(
+pub(crate) async fn carry(
     controller_requests: Arc<ControllerRequests>,
     broker: Arc<Broker>,
     table: Arc<Table>,
@@ -289,7 +289,7 @@ async fn propose_batches(
             let fate = propose(&broker.metadata, command).await;
             again |= !controller_requests.completed(request, fate, table, &before);
         }
-        if again && !super::tasks::sleep(PAUSE, &mut shutdown).await {
+        if again && !crate::tasks::sleep(PAUSE, &mut shutdown).await {
             return;
         }
     }

@@ -1,6 +1,6 @@
 //! This node's part in recovery elections: it reports the logs of its leaderless partitions.
 
-use super::broker::Broker;
+use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -19,7 +19,7 @@ type PartitionId = (TopicId, PartitionIndex);
 
 /// The history of this node's replicas, which their logs cannot show.
 #[derive(Debug, Default)]
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     replicas: Mutex<Replicas>,
     soon: Notify,
 }
@@ -53,34 +53,34 @@ impl Replicas {
 
 impl Evidence {
     /// A replica lacks records that were durable.
-    pub(super) fn lost(&self, partition_id: PartitionId) {
+    pub(crate) fn lost(&self, partition_id: PartitionId) {
         self.replicas.lock().note(partition_id, Provenance::note_loss);
     }
 
-    pub(super) fn suspect(&self, partition_id: PartitionId) {
+    pub(crate) fn suspect(&self, partition_id: PartitionId) {
         self.replicas.lock().note(partition_id, Provenance::note_discard);
     }
 
     /// A replica is as a clean stop left it.
-    pub(super) fn stopped(&self, partition_id: PartitionId) {
+    pub(crate) fn stopped(&self, partition_id: PartitionId) {
         self.replicas.lock().note(partition_id, Provenance::note_clean_stop);
     }
 
     /// Whether a clean stop vouches for a replica.
-    pub(super) fn can_vouch_for(&self, partition_id: PartitionId) -> bool {
+    pub(crate) fn can_vouch_for(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).can_vouch()
     }
 
-    pub(super) fn has_suspects(&self) -> bool {
+    pub(crate) fn has_suspects(&self) -> bool {
         !self.replicas.lock().suspect.is_empty()
     }
 
-    pub(super) fn is_incomplete(&self, partition_id: PartitionId) -> bool {
+    pub(crate) fn is_incomplete(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).trust() == Trust::Incomplete
     }
 
     /// Records an assignment.
-    pub(super) fn assigned(&self, partition_id: PartitionId, in_sync: bool, electing: bool) {
+    pub(crate) fn assigned(&self, partition_id: PartitionId, in_sync: bool, electing: bool) {
         let mut replicas = self.replicas.lock();
         if in_sync {
             let was_incomplete = replicas.of(partition_id).trust() == Trust::Incomplete;
@@ -94,7 +94,7 @@ impl Evidence {
         }
     }
 
-    pub(super) fn forget(&self, partition_id: PartitionId) {
+    pub(crate) fn forget(&self, partition_id: PartitionId) {
         let mut replicas = self.replicas.lock();
         replicas.provenance.remove(&partition_id);
         replicas.suspect.remove(&partition_id);
@@ -102,7 +102,7 @@ impl Evidence {
     }
 
     /// Whether an incomplete replica has caught up since the last call.
-    pub(super) fn take_caught_up(&self) -> bool {
+    pub(crate) fn take_caught_up(&self) -> bool {
         std::mem::take(&mut self.replicas.lock().caught_up)
     }
 
@@ -110,14 +110,14 @@ impl Evidence {
         !self.replicas.lock().electing.is_empty()
     }
 
-    pub(super) fn report_soon(&self) {
+    pub(crate) fn report_soon(&self) {
         if self.is_electing() {
             self.soon.notify_one();
         }
     }
 
     /// Describes every leaderless log, in batches.
-    pub(super) fn reports(
+    pub(crate) fn reports(
         &self,
         table: &Table,
         node_id: NodeId,
@@ -163,7 +163,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
 }
 
 /// Sends reports until the shutdown. They are repeated because the controller keeps them in memory.
-pub(super) async fn report(
+pub(crate) async fn report(
     evidence: &Arc<Evidence>,
     broker: &Broker,
     table: &Arc<Table>,

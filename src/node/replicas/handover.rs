@@ -1,10 +1,10 @@
 //! A node's part in planned changes of leader: responds to the controller, and carries out the steps
 //! of its own [`StopSequence`].
 
-use super::broker::Broker;
 use super::outage::QuorumMonitor;
 use super::reconcile::Reconciler;
 use crate::limits::STOP_MS_MAX;
+use crate::membership::broker::Broker;
 use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
 use purlin_broker::kafka::ClientSockets;
@@ -29,7 +29,7 @@ const SLOW: Duration = Duration::from_secs(1);
 
 /// How far the last upload to the bucket is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Upload {
+pub(crate) enum Upload {
     /// It waits for the leaderships to move.
     Held,
     Running,
@@ -91,7 +91,7 @@ impl Backlogs {
 }
 
 /// Leaves every acknowledged record with the replicas that lead next, and lets them take over.
-pub(super) async fn leave(
+pub(crate) async fn leave(
     broker: &Broker,
     reconciler: &Arc<Reconciler>,
     quorum: &QuorumMonitor,
@@ -142,7 +142,7 @@ pub(super) async fn leave(
 }
 
 /// Lets the upload begin, unless it has.
-pub(super) fn release(upload: &watch::Sender<Upload>) {
+pub(crate) fn release(upload: &watch::Sender<Upload>) {
     upload.send_modify(|stage| {
         if *stage == Upload::Held {
             *stage = Upload::Running;
@@ -178,7 +178,7 @@ fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
 
 /// Stays a moment for connected producers, whose next write is then told the new leader. One that
 /// finds the connection closed must ask for metadata, which franz-go does only once in 5 s.
-pub(super) async fn redirect_producers(
+pub(crate) async fn redirect_producers(
     broker: &Broker,
     quorum: &QuorumMonitor,
     sockets: &ClientSockets,

@@ -21,7 +21,7 @@ fn includes(chosen: &Chosen, name: &TopicPartition) -> bool {
 }
 
 /// Clears the risky elections, and the losses in this node's quarantine. Returns their partitions.
-pub(super) async fn acknowledge(
+pub(crate) async fn acknowledge(
     metadata: &Handle,
     logs: &Arc<Shared>,
     chosen: Chosen,

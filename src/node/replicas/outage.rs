@@ -1,8 +1,8 @@
 //! Detects that no controller responds, switches read-only mode, and records the high watermarks
 //! that the mode relies on after a restart.
 
-use super::broker::Broker;
 use super::reconcile::{Reconciler, WatermarkFile};
+use crate::membership::broker::Broker;
 use futures::future::join_all;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
@@ -34,7 +34,7 @@ const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
 
 /// Knows whether this node has a quorum, and which nodes are up while it has none.
 #[derive(Debug)]
-pub(super) struct QuorumMonitor {
+pub(crate) struct QuorumMonitor {
     metadata: purlin_metadata::Handle,
     broker: Arc<Broker>,
     reconciler: Arc<Reconciler>,
@@ -43,13 +43,13 @@ pub(super) struct QuorumMonitor {
     silent_ms: AtomicU64,
     /// The other nodes that responded to the last probe.
     reachable: watch::Sender<BTreeSet<NodeId>>,
-    pub(super) read_only: Arc<ReadOnly>,
+    pub(crate) read_only: Arc<ReadOnly>,
     /// Whether the client port accepts connections. Never cleared.
-    pub(super) accepts_clients: watch::Sender<bool>,
+    pub(crate) accepts_clients: watch::Sender<bool>,
 }
 
 impl QuorumMonitor {
-    pub(super) fn new(broker: Arc<Broker>, reconciler: Arc<Reconciler>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, reconciler: Arc<Reconciler>) -> Self {
         Self {
             metadata: broker.metadata.clone(),
             broker,
@@ -76,36 +76,36 @@ impl QuorumMonitor {
 
     /// Whether this node has lost its lease because others cannot connect to it. It gets responses,
     /// but no metadata, so its clients must be sent elsewhere as if it had no quorum.
-    pub(super) fn is_locked_out(&self) -> bool {
+    pub(crate) fn is_locked_out(&self) -> bool {
         self.metadata.may_be_fenced() && !self.metadata.links().locked_out.is_empty()
     }
 
     /// Whether this node has lost its quorum, or has not found it since it started.
-    pub(super) fn is_without_quorum(&self) -> bool {
+    pub(crate) fn is_without_quorum(&self) -> bool {
         self.is_controller_silent() && self.metadata.is_isolated()
     }
 
     /// Waits until this node is without a quorum.
-    pub(super) async fn quorum_lost(&self) {
+    pub(crate) async fn quorum_lost(&self) {
         while !self.is_without_quorum() {
             pulse::sleep(Duration::from_millis(CHECK_MS)).await;
         }
     }
 
-    pub(super) fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.is_without_quorum()
             && READS_WITHOUT_QUORUM_ENABLE.get(&self.reconciler.config)
             && *self.accepts_clients.borrow()
     }
 
     /// Whether most voters are up, so that the quorum is not lost.
-    pub(super) fn reaches_most_voters(&self) -> bool {
+    pub(crate) fn reaches_most_voters(&self) -> bool {
         let voters = self.metadata.status().voters;
         2 * voters.iter().filter(|id| self.is_alive(**id)).count() > voters.len()
     }
 
     /// Whether a node is up. Without a quorum the metadata is outdated, so probes decide.
-    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         if self.is_without_quorum() {
             node == self.broker.node_id() || self.reachable.borrow().contains(&node)
         } else {
@@ -115,7 +115,7 @@ impl QuorumMonitor {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
+pub(crate) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
     tokio::select! {
         () = shutdown.wait() => {}
         () = measure_silence(&quorum) => {}
@@ -233,12 +233,12 @@ fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
 
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
 /// them at once, and also writes the checkpoints, which are durable.
-pub(super) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
+pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
     let look = Duration::from_millis(WATERMARKS_MS_MIN);
     let mut file = WatermarkFile::default();
     let mut pace = Pace::default();
     let mut was_lost = false;
-    while super::tasks::next_round(look, &mut shutdown).await {
+    while crate::tasks::next_round(look, &mut shutdown).await {
         let is_lost = quorum.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
         if !checkpoint && file.is_current(&quorum.reconciler) {

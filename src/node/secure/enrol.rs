@@ -1,7 +1,7 @@
 //! Gets the cluster's CA from a seed, with a token or the pre-shared secret.
 
 use crate::Error;
-use crate::join::{PAUSE, no_seed_responds};
+use crate::membership::join::{PAUSE, no_seed_responds};
 use purlin_rpc::limits::JOIN_MS_MAX;
 use purlin_security::trust::Keyring;
 use purlin_security::trust::join::Pass;

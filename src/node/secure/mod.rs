@@ -12,9 +12,9 @@ pub(super) use administrator::AdminFile;
 pub(super) use upkeep::Upkeep;
 
 use super::Error;
-use super::admin::guard::Guard;
 use super::data_dir::{self, DataDir};
-use super::migration::Guest;
+use super::membership::migration::Guest;
+use super::network::admin_guard::Guard;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_security::limits::trust::CERTIFICATE_LIFETIME_S;
@@ -325,7 +325,7 @@ fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) 
 fn certificate_names(hosts: impl Iterator<Item = String>) -> Vec<String> {
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let mut names: Vec<String> =
-        hosts.chain([super::advertise::machine_name()]).chain(local).collect();
+        hosts.chain([super::network::advertise::machine_name()]).chain(local).collect();
     names.retain(|name| {
         !name.is_empty()
             && name.is_ascii()

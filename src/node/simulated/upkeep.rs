@@ -1,8 +1,10 @@
 //! The background work of a simulated process, one step at a time, and its health findings.
 
-use super::super::clock::CheckedClock;
-use super::super::reconcile::Reconciler;
-use super::super::{commits, defaults, health, history};
+use super::super::background::{defaults, history};
+use super::super::membership::clock::CheckedClock;
+use super::super::monitoring::health;
+use super::super::replicas::commits;
+use super::super::replicas::reconcile::Reconciler;
 use super::{Host, Outbox};
 use purlin_admin_api::health::Impact;
 use purlin_base::env::clock::Clock as _;

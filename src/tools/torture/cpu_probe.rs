@@ -5,7 +5,7 @@
 //! a scheduler wakes a sleeper promptly even on a machine that is far overloaded.
 
 use super::check::{CPU_WAIT, CpuWait};
-use super::workload::recorder::Recorder;
+use super::recorder::Recorder;
 use purlin_base::env::{spawn, usage};
 use std::io;
 use std::sync::Arc;

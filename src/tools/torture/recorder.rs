@@ -55,18 +55,18 @@ impl Recorder {
     }
 
     /// Notes the end of an operation. After an error, its outcome is unknown.
-    pub(super) fn end(&self, process: Process, action: Action, error: Option<String>) {
+    pub(crate) fn end(&self, process: Process, action: Action, error: Option<String>) {
         self.note(process, if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
     }
 
     /// Notes both ends of an operation that has succeeded already.
-    pub(super) fn done(&self, process: Process, action: Action) {
+    pub(crate) fn done(&self, process: Process, action: Action) {
         self.note(process, Kind::Invoke, action.clone(), None);
         self.note(process, Kind::Ok, action, None);
     }
 
     /// Notes a question, and then its answer. It changes nothing, so an error is a definite failure.
-    pub(super) async fn query<T: Clone>(
+    pub(crate) async fn query<T: Clone>(
         &self,
         process: Process,
         action: impl Fn(Option<T>) -> Action,

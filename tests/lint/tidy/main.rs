@@ -693,7 +693,11 @@ mod faults {
             r#"fn f() { disk.open("/proc/self/status") }"#,
             r#"fn f() { cfg!(target_os = "linux") }"#,
         ] {
-            assert_eq!(interfaces(&source("src/core/storage/segment.rs", text)).len(), 1, "{text}");
+            assert_eq!(
+                interfaces(&source("src/core/storage/segments/segment.rs", text)).len(),
+                1,
+                "{text}"
+            );
             assert_eq!(interfaces(&source("src/core/base/env/disk.rs", text)).len(), 0, "{text}");
         }
     }

@@ -2,13 +2,13 @@
 //!
 //! A call that may have taken effect is repeated only if it is idempotent.
 
+use super::super::controller::proposer::Proposer;
 use super::super::peers::Peers;
-use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, node_id, raft_id};
 use super::super::{Error, wire};
-use super::messages::{ControlCall, ControlResponse, Failure};
 use super::service::Service;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
+use crate::messages::control::{ControlCall, ControlResponse, Failure};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use std::sync::Arc;

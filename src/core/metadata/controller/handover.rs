@@ -6,8 +6,8 @@
 //!
 //! Invariant: no other planned change is written between a proposal's last rehearsal and its commit.
 
+use super::super::controller::proposer::{Proposer, Urgency, Written};
 use super::super::peers::Peers;
-use super::super::proposer::{Proposer, Urgency, Written};
 use super::super::publisher::Publisher;
 use super::super::state::handover::preparation::{
     APPROACH_MS, FORCED_MS, Inquiry, Next, Preparation, Question, Readiness,
@@ -20,9 +20,9 @@ use super::super::state::{
 };
 use super::super::{Error, wire};
 use super::LocalNode;
-use super::messages::{ControlCall, ControlResponse};
 use super::validator::while_leading;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
+use crate::messages::control::{ControlCall, ControlResponse};
 use futures::future::{join, join_all};
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};

@@ -11,7 +11,7 @@
 pub(crate) mod succession;
 pub(crate) mod vote_move;
 
-use super::super::proposer::Proposer;
+use super::super::controller::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
 use super::super::state::configs::voters;

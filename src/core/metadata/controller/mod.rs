@@ -18,7 +18,7 @@ mod client;
 pub(crate) mod handover;
 mod links;
 pub(super) mod membership;
-pub(crate) mod messages;
+pub(crate) mod proposer;
 mod quorum;
 mod rebalancer;
 mod recovery;
@@ -27,14 +27,14 @@ mod service;
 mod shell;
 mod validator;
 
-pub use messages::{
+pub use crate::messages::control::{
     Admission, Admitted, BrokerHeartbeatResponse, Heartbeat, Quorum, Replica as QuorumReplica,
 };
 
 pub use rebalancer::LocalNode;
 
+pub(super) use crate::messages::control::{ControlCall, ControlResponse, Failure};
 pub(super) use client::ControllerClient;
-pub(super) use messages::{ControlCall, ControlResponse, Failure};
 pub(super) use rebalancer::Rebalancer;
 pub(super) use service::Service;
 

@@ -4,15 +4,15 @@
 //! log, or replaced by a snapshot, has an unknown outcome: another member may still hold it, and
 //! commit it.
 
-use super::Error;
-use super::controller::handover::Handovers;
-use super::peers::Peers;
-use super::publisher::Publisher;
-use super::raft::{self, LogView};
-use super::state::handover::ApprovedTransfers;
-use super::state::proposal::Proposal;
-use super::state::{Response, codec};
+use super::handover::Handovers;
+use crate::Error;
 use crate::limits::{METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
+use crate::peers::Peers;
+use crate::publisher::Publisher;
+use crate::raft::{self, LogView};
+use crate::state::handover::ApprovedTransfers;
+use crate::state::proposal::Proposal;
+use crate::state::{Response, codec};
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{LinearizerOption, ServerState};
 use purlin_base::types::{ClusterId, NodeId};

@@ -1,8 +1,8 @@
 //! Describes the Raft group from its leader's metrics, for `DescribeQuorum` and `purlin quorum`.
 
-use super::super::proposer::Proposer;
+use super::super::controller::proposer::Proposer;
 use super::super::raft::{Contacts, raft_id};
-use super::messages::{Quorum, Replica};
+use crate::messages::control::{Quorum, Replica};
 use purlin_base::types::TimestampMs;
 
 /// The progress of every member, or `None` if this node does not lead.

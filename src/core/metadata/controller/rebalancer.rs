@@ -4,8 +4,8 @@
 
 mod healer;
 
+use super::super::controller::proposer::{Proposer, Written};
 use super::super::peers::Peers;
-use super::super::proposer::{Proposer, Written};
 use super::super::raft::Contacts;
 use super::super::state::State;
 use super::super::state::handover::Transfer;
@@ -15,9 +15,9 @@ use super::super::state::rebalance::{
     Action, Change, Driver, LinkPause, Plan, Sizes, is_rebuilding,
 };
 use super::super::{Error, Image, wire};
-use super::messages::{ControlCall, ControlResponse, ReplicaSizes};
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::messages::control::{ControlCall, ControlResponse, ReplicaSizes};
 use crate::state::configs::{StaticConfigs, defaults};
 use purlin_admin_api::rebalance::{HealingStatus, Query, Reply};
 use purlin_base::env::running::RunningInstant;

@@ -5,8 +5,8 @@
 //! is harmless: applying an election checks the epochs that it was based on.
 
 use super::super::Error;
+use super::super::controller::proposer::{Proposer, Written};
 use super::super::peers::Peers;
-use super::super::proposer::{Proposer, Written};
 use super::super::state::proposal::Extension;
 use super::super::state::recovery::{ElectRecovered, LogReports, Recovery};
 use super::super::state::{Command, ElectLeaders, ElectionResult, Response};

@@ -4,9 +4,9 @@
 //! A node that does not lead refuses the controller's calls, and names the controller if it can.
 
 use super::super::contact::confirmation_age_ms_max;
+use super::super::controller::proposer::Proposer;
+use super::super::messages::consensus::History;
 use super::super::peers::Peers;
-use super::super::proposer::Proposer;
-use super::super::raft::calls::History;
 use super::super::raft::{Contacts, Voter};
 use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
@@ -15,9 +15,6 @@ use super::super::{ControllerOptions, Error};
 use super::handover::{self, Handovers};
 use super::membership::succession::Succession;
 use super::membership::vote_move;
-use super::messages::{
-    Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse, Failure, Heartbeat,
-};
 use super::quorum;
 use super::rebalancer::Rebalancer;
 use super::recovery::Elector;
@@ -26,6 +23,9 @@ use super::validator::Validator;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
     METADATA_PROPOSAL_TIMEOUT_MS,
+};
+use crate::messages::control::{
+    Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse, Failure, Heartbeat,
 };
 use purlin_base::env::clock::Clock;
 use purlin_base::env::spawn;

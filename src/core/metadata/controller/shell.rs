@@ -9,12 +9,12 @@
 mod registration;
 
 use super::super::contact::own_session_reduction_ms;
+use super::super::controller::proposer::{Proposer, Urgency};
 use super::super::liveness::{
     Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, VoterTimeout,
 };
 use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
-use super::super::proposer::{Proposer, Urgency};
 use super::super::raft::{Contacts, node_id};
 use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
 use super::super::state::proposal::{Extension, Proposal};
@@ -24,7 +24,6 @@ use super::super::state::{
 };
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
-use super::messages::{BrokerHeartbeatResponse, Heartbeat};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use super::validator::Validator;
@@ -32,6 +31,7 @@ use super::{handover, membership};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, METADATA_QUORUM_LOOK_MS,
 };
+use crate::messages::control::{BrokerHeartbeatResponse, Heartbeat};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

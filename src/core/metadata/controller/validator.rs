@@ -3,7 +3,7 @@
 //! Invariant: planning runs on the blocking pool. Raft and the heartbeats share two threads with this
 //! code, and placing thousands of partitions takes longer than an election timeout.
 
-use super::super::proposer::{Proposer, Written};
+use super::super::controller::proposer::{Proposer, Written};
 use super::super::state::configs::{defaults, voters};
 use super::super::state::{
     self, Command, Delta, Refusal, RefusalKind, Response, UnregisterBroker, features, growth,

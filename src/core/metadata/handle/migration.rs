@@ -5,9 +5,9 @@
 //! the migration's entry.
 
 use super::Handle;
+use crate::controller::proposer::Urgency;
 use crate::controller::{ControlCall, ControlResponse, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::proposer::Urgency;
 use crate::state::handover::ApprovedTransfers;
 use crate::state::{Command, Response, UpdateFeatures, features, migration};
 use crate::{Error, Peers, wire};

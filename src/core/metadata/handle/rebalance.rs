@@ -3,12 +3,12 @@
 //! An order is a proposal to the controller. A query is served from this node's image.
 
 use super::Handle;
-use crate::controller::messages::ControlCall;
-use crate::controller::{LocalNode, Rebalancer};
+use crate::Error;
+use crate::controller::{LocalNode, Rebalancer, proposer};
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::messages::control::ControlCall;
 use crate::state::rebalance::{Change, Disk, Heal};
 use crate::state::{AlterReassignments, Response};
-use crate::{Error, proposer};
 use purlin_admin_api::rebalance::{HealingStatus, Order, Query, Reply};
 use purlin_base::types::version::Feature;
 use purlin_base::types::{NodeId, Offset, TopicPartition};

@@ -2,11 +2,11 @@
 
 use super::{Handle, Inner};
 use crate::contact::Contact;
+use crate::controller::proposer::Proposer;
 use crate::controller::{self, ControllerClient};
 use crate::limits::{
     METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS,
 };
-use crate::proposer::Proposer;
 use crate::publisher::Publisher;
 use crate::raft::{self, Peer, Running};
 use crate::state::State;

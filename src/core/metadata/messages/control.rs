@@ -4,8 +4,8 @@
 //! variants and fields is the format (docs/contributing/FORMAT.md).
 
 use super::super::Error;
-use super::super::raft::calls::{History, Release};
-use super::super::raft::types::LogId;
+use super::super::messages::consensus::{History, Release};
+use super::super::messages::types::LogId;
 use super::super::state::bounds::AdvanceBounds;
 use super::super::state::configs::named::NamedUpdate;
 use super::super::state::handover::Transfer;

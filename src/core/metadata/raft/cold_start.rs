@@ -1,13 +1,13 @@
 //! Asks the other members before a voter stands for election after a start (decision 021).
 //! `vote_check` has the rules.
 
-use super::calls::VoteRequest;
 use super::clean_stop::CleanStop;
 use super::log_store::LogView;
 use super::rules::PollResponses;
-use super::types::Vote;
 use super::vote_check::{Audience, Learner, Responses, TermSkip};
 use super::voter::Voter;
+use crate::messages::consensus::VoteRequest;
+use crate::messages::types::Vote;
 use futures::future::join_all;
 use purlin_base::env::rng;
 use purlin_base::env::running::RunningInstant;

@@ -5,9 +5,9 @@
 //! histories without a sign.
 
 use super::super::state::State;
-use super::calls::History;
 use super::rules::{self, Report};
-use super::types::{LogId, Vote};
+use crate::messages::consensus::History;
+use crate::messages::types::{LogId, Vote};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::BTreeMap;
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_a_preferred_log_that_lacks_an_applied_entry_conflicts() {
-        let at = |(term, index)| Some(super::super::types::log_id(term, 1, index));
+        let at = |(term, index)| Some(crate::messages::types::log_id(term, 1, index));
         let history = |last, applied, epoch| History {
             last: at(last),
             applied: at(applied),

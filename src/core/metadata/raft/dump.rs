@@ -3,8 +3,8 @@
 use super::super::state::codec;
 use super::super::state::proposal::Proposal;
 use super::clean_stop::{self, CleanStop};
-use super::types::{Entry, LogId};
 use super::{checked_file, entry, snapshots, vote};
+use crate::messages::types::{Entry, LogId};
 use crate::state::mirror::Step;
 use crate::state::proposal::Extension;
 use openraft::EntryPayload;
@@ -63,7 +63,7 @@ fn of_log_id(id: LogId) -> String {
     format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index)
 }
 
-fn of_vote(vote: super::types::Vote) -> Vec<(&'static str, String)> {
+fn of_vote(vote: crate::messages::types::Vote) -> Vec<(&'static str, String)> {
     vec![
         ("term", vote.leader_id.term.to_string()),
         ("node", vote.leader_id.node_id.to_string()),
@@ -102,8 +102,8 @@ pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::Vote;
     use super::*;
+    use crate::messages::types::Vote;
     use purlin_base::env::disk_memory::MemoryDisk;
 
     #[test]

@@ -6,12 +6,16 @@
 //! one, and [`Raft::vote`] applies the short one (decision 020).
 
 use super::super::{MetadataOptions, RaftTiming};
-use super::calls::{AppendRequest, AppendResponse, Release, VoteRequest, VoteResponse};
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::network::Network;
-use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, log_id, raft_id};
 use crate::limits::RAFT_APPEND_MS_MAX;
+use crate::messages::consensus::{
+    AppendRequest, AppendResponse, Release, VoteRequest, VoteResponse,
+};
+use crate::messages::types::{
+    LogId, Members, Membership, Snapshot, TypeConfig, Vote, log_id, raft_id,
+};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};

@@ -4,7 +4,7 @@
 //! is a version byte and the whole entry, log id included.
 
 use super::super::state::codec;
-use super::types::Entry;
+use crate::messages::types::Entry;
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression, decode_records};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
@@ -78,8 +78,8 @@ fn decode_one(header: &BatchHeader, batch: &Bytes) -> Result<Entry, String> {
 mod tests {
     use super::super::super::state::proposal::Proposal;
     use super::super::super::state::{AllocateProducerIds, Command};
-    use super::super::types::{Members, log_id};
     use super::*;
+    use crate::messages::types::{Members, log_id};
     use openraft::EntryPayload;
     use purlin_base::types::{BrokerEpoch, NodeId};
 

@@ -3,12 +3,12 @@
 //! Raft elects the log with the greatest last entry, and assumes that it holds all that was committed.
 //! A lost history can have the greater entry. Its holder would lead, and the majority would stop.
 
-use super::super::controller::messages::{ControlCall, ControlResponse};
+use super::super::messages::control::{ControlCall, ControlResponse};
 use super::super::wire;
-use super::calls::History;
 use super::rules::PollResponses;
-use super::types::{LogId, node_id};
 use super::voter::Voter;
+use crate::messages::consensus::History;
+use crate::messages::types::{LogId, node_id};
 use futures::future::join_all;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;

@@ -5,8 +5,8 @@
 use super::checked_file::{self, FileError};
 use super::segments::{self, Found, Scan};
 use super::store::{Applied, Owner};
-use super::types::{LogId, Membership, Vote, raft_id};
 use super::{Error, rules, snapshots, vote};
+use crate::messages::types::{LogId, Membership, Vote, raft_id};
 use openraft::EntryPayload;
 use purlin_base::env::disk::Disk;
 use std::path::Path;

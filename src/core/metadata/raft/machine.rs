@@ -9,7 +9,7 @@ use super::activity::Activity;
 use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Step, StoreWriter};
-use super::types::{
+use crate::messages::types::{
     EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };
 use futures::{Stream, TryStreamExt as _};

@@ -21,7 +21,6 @@
 //! until it has caught up, and does not start if it has no peers.
 
 mod activity;
-pub(crate) mod calls;
 mod campaign;
 mod checked_file;
 mod clean_stop;
@@ -48,7 +47,6 @@ mod snapshots;
 mod store;
 pub(super) mod survivor;
 mod transfer;
-pub(crate) mod types;
 mod upkeep;
 mod vote;
 mod vote_check;
@@ -56,11 +54,11 @@ mod vote_slots;
 mod voter;
 mod writer;
 
+pub(super) use crate::messages::types::{LogId, Peer, node_id, raft_id};
 pub(super) use engine::Raft;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 pub(super) use serve::Service;
-pub(super) use types::{LogId, Peer, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;

@@ -6,17 +6,17 @@
 //! openraft assumes that no member loses entries. So this module never lets it see such a loss, and
 //! withholds the vote of a member that was rolled back.
 
-use super::super::controller::messages::ControlCall;
+use super::super::messages::control::ControlCall;
 use super::super::peers::{Peers, RaftCall};
 use super::super::{Links, RaftTiming, wire};
-use super::calls::{
-    AppendRequest, AppendResponse, Piece, Release, SnapshotPieceResponse, VoteRequest, VoteResponse,
-};
 use super::disk_full::DiskFullRetry;
 use super::log_store::LogView;
 use super::progress;
-use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
 use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
+use crate::messages::consensus::{
+    AppendRequest, AppendResponse, Piece, Release, SnapshotPieceResponse, VoteRequest, VoteResponse,
+};
+use crate::messages::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
 use openraft::LogIdOptionExt as _;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};

@@ -5,10 +5,10 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
-use super::calls::{VoteRequest, VoteResponse};
 use super::rules::{self, PollResponses, Report};
-use super::types::{LogId, NO_VOTE, Vote};
 use super::voter::Voter;
+use crate::messages::consensus::{VoteRequest, VoteResponse};
+use crate::messages::types::{LogId, NO_VOTE, Vote};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

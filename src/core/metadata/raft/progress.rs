@@ -7,8 +7,8 @@
 
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
-use super::calls::VoteResponse;
-use super::types::{Entry, LogId, Vote};
+use crate::messages::consensus::VoteResponse;
+use crate::messages::types::{Entry, LogId, Vote};
 use openraft::EntryPayload;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};

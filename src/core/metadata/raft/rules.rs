@@ -3,7 +3,7 @@
 //! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
 //! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
 
-use super::types::{LogId, NO_VOTE, Vote};
+use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -342,8 +342,8 @@ pub(super) fn diverge(one: LogId, other: LogId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::log_id;
     use super::*;
+    use crate::messages::types::log_id;
 
     fn at(term: u64, index: u64) -> LogId {
         log_id(term, 1, index)

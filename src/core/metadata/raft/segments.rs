@@ -4,7 +4,7 @@
 //! an entry can be recognised anywhere behind a corrupt range.
 
 use super::entry;
-use super::types::{Entry, LogId};
+use crate::messages::types::{Entry, LogId};
 use bytes::Bytes;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::protocol::records::BatchHeader;

@@ -5,15 +5,15 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
-use super::calls::{
-    AppendRequest, AppendResponse, Mismatch, Piece, Position, SnapshotPieceResponse, VoteRequest,
-    VoteResponse,
-};
 use super::rules::Intake;
-use super::types::{Entry, SnapshotMeta};
 use super::voter::Voter;
 use super::{cold_start, poll, progress, snapshots, vote_check};
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
+use crate::messages::consensus::{
+    AppendRequest, AppendResponse, Mismatch, Piece, Position, SnapshotPieceResponse, VoteRequest,
+    VoteResponse,
+};
+use crate::messages::types::{Entry, SnapshotMeta};
 use openraft::EntryPayload;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -251,8 +251,8 @@ impl Gathered {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::{Membership, Vote, log_id};
     use super::*;
+    use crate::messages::types::{Membership, Vote, log_id};
 
     fn piece(index: u64, offset: u64, data: &[u8], done: bool) -> Piece {
         let meta = SnapshotMeta::new(Some(log_id(1, 1, index)), Membership::default());

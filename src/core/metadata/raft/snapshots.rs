@@ -18,8 +18,8 @@ use super::super::state::State;
 use super::super::state::codec::{self, CodecError};
 use super::super::state::record::{self, Loader};
 use super::checked_file::{self, FileError, Magic};
-use super::types::{LogId, SnapshotMeta};
 use crate::limits::METADATA_SNAPSHOTS_KEPT;
+use crate::messages::types::{LogId, SnapshotMeta};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
@@ -252,8 +252,8 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::{Membership, log_id};
     use super::*;
+    use crate::messages::types::{Membership, log_id};
     use purlin_base::env::disk::RealDisk;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);

@@ -11,7 +11,7 @@
 
 use super::super::state::record::{self, Loader, RecordChange, fingerprint};
 use super::super::state::{Delta, State, codec};
-use super::types::{LogId, Membership};
+use crate::messages::types::{LogId, Membership};
 use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
 use purlin_base::env::spawn;
 use purlin_base::types::{ClusterId, NodeId};
@@ -428,8 +428,8 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::log_id;
     use super::*;
+    use crate::messages::types::log_id;
 
     /// The format of version 1. If this fails, stores are thrown away and made anew.
     #[test]

@@ -3,13 +3,13 @@
 use super::super::peers::{Peers, RaftCall};
 use super::super::state::{Delta, State};
 use super::super::wire;
-use super::calls::VoteResponse;
 use super::inspect::Inspection;
 use super::salvage::Salvage;
 use super::store::{self, Applied, Owner};
-use super::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
 use super::{Error, machine, poll, rules};
 use crate::limits::recovery::FORCED_CALL_MS_MAX;
+use crate::messages::consensus::VoteResponse;
+use crate::messages::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
 use openraft::LogIdOptionExt as _;
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::{CollectTree as _, Tree};

@@ -6,11 +6,11 @@
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
 
-use super::calls::Release;
 use super::rules::{self, PollResponses, Report};
-use super::types::{Vote, node_id};
 use super::voter::Voter;
 use crate::limits::quorum::POLL_PAUSE_MS;
+use crate::messages::consensus::Release;
+use crate::messages::types::{Vote, node_id};
 use futures::future::join_all;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;

@@ -7,8 +7,8 @@
 
 use super::super::state::codec;
 use super::checked_file::{self, FileError, Magic};
-use super::types::{LogId, Vote};
 use super::vote_slots::Slots;
+use crate::messages::types::{LogId, Vote};
 use purlin_base::env::disk::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
@@ -125,8 +125,8 @@ pub(super) fn read_as<T: serde::de::DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::log_id;
     use super::*;
+    use crate::messages::types::log_id;
     use purlin_base::env::disk::RealDisk;
 
     /// The formats of version 1. If this fails, old data directories can no longer be read.

@@ -6,7 +6,7 @@
 
 use super::clean_stop::CleanStop;
 use super::rules::{self, PollResponses, Voters};
-use super::types::{LogId, Vote};
+use crate::messages::types::{LogId, Vote};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;

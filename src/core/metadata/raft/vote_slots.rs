@@ -6,8 +6,8 @@
 
 use super::super::state::codec;
 use super::checked_file::{self, FileError};
-use super::types::Vote;
 use super::vote::{VERSION, VOTE, VOTE_MAGIC};
+use crate::messages::types::Vote;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;

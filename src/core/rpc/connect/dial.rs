@@ -3,14 +3,14 @@
 //! Invariant: only the hello is sent here, so after any error the caller knows that its call was
 //! not carried out.
 
-use super::Error;
-use super::handshake::{
+use super::relay::{Order, Relay};
+use crate::Error;
+use crate::handshake::{
     self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
 };
-use super::protocol::Sighting;
-use super::relay::{Order, Relay};
-use super::tls::{self, Socket};
 use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
+use crate::protocol::Sighting;
+use crate::tls::{self, Socket};
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_security::trust::Trust;
 use std::io;
@@ -45,12 +45,12 @@ pub enum Alive {
 }
 
 /// This node's release, which the other side shows in messages.
-pub(super) fn release() -> String {
+pub(crate) fn release() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }
 
 /// The hello of a member of a cluster.
-pub(super) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
+pub(crate) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
     Hello {
         cluster_id: Some(own.cluster_id),
         node_id: Some(own.node_id),
@@ -63,7 +63,7 @@ pub(super) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
 }
 
 /// The hello of a process that belongs to no cluster.
-pub(super) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
+pub(crate) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
     Hello {
         cluster_id: None,
         node_id: None,
@@ -79,7 +79,7 @@ pub(super) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
 ///
 /// # Errors
 /// All of them mean that nothing was sent but the hello.
-pub(super) async fn dial(
+pub(crate) async fn dial(
     address: &str,
     class: Class,
     hello: &Hello,
@@ -92,7 +92,7 @@ pub(super) async fn dial(
 type Detour<'a> = Option<(&'a Relay, Order)>;
 
 /// As [`dial`], optionally through a relay. A relayed connection gets twice the time.
-pub(super) async fn dial_by(
+pub(crate) async fn dial_by(
     address: &str,
     class: Class,
     hello: &Hello,
@@ -116,7 +116,7 @@ enum HelloError {
     Response(NoResponse),
 }
 
-pub(super) async fn greet_in_time(
+pub(crate) async fn greet_in_time(
     address: &str,
     class: Class,
     hello: &Hello,
@@ -224,7 +224,7 @@ fn identity_in(response: &Result<Welcome, Refusal>) -> &Identity {
 
 /// Connects to the first of the name's addresses that responds. Each gets a fair share of the time,
 /// so that one that swallows packets does not hide the next.
-pub(super) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
+pub(crate) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
     let mut failure = io::Error::other("the name has no address");
     for (tried, one) in addresses.iter().enumerate() {
@@ -243,7 +243,7 @@ pub(super) async fn connect(address: &str, until: Instant) -> io::Result<TcpStre
 }
 
 /// An I/O error in words.
-pub(super) fn plain(error: &io::Error) -> String {
+pub(crate) fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "the port is closed".to_owned(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -285,7 +285,7 @@ fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Erro
 }
 
 /// Converts the other node's refusal into this side's error.
-pub(super) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
+pub(crate) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
     let address = address.to_owned();
     match (refusal.reason(), hello.cluster_id, hello.wanted) {
         (Some(Reason::OtherCluster), Some(ours), _) => {
@@ -340,7 +340,7 @@ pub async fn sight(address: &str, trust: Option<&Trust>) -> Option<Sighting> {
 }
 
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.
-pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
+pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
     match dial(address, Class::Probe, &hello, None).await {
         Ok((_, welcome)) => Ok(Some(welcome.identity.node_id)),
@@ -352,7 +352,7 @@ pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Erro
 }
 
 /// Who is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of TLS.
-pub(super) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
+pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
     let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
     let until = Instant::now() + time_limit;
     timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
@@ -383,7 +383,7 @@ fn probe_pause() -> Duration {
 
 /// Improves the error if `address` is a Kafka client port, which is the commonest mix-up. Such a
 /// port closes without a response, so this sends it an ApiVersions request.
-pub(super) async fn name_the_port(address: &str, error: Error) -> Error {
+pub(crate) async fn name_the_port(address: &str, error: Error) -> Error {
     let silent =
         matches!(&error, Error::Unreachable { reason, .. } if reason.starts_with("it closed"));
     let time_limit = Duration::from_millis(RPC_CONNECT_MS_MAX);

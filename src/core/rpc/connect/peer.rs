@@ -5,19 +5,19 @@
 //! - A call is retried only if it was never sent, so this module delivers no call twice.
 
 use super::dial::{dial_by, hello_of, probe};
-use super::handshake::{Class, Hello, Identity};
-use super::live::{ConnectionSlot, Live, OURS};
 use super::relay::{self, Order, Relay};
-use super::service::{
-    Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
-    ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
-};
-use super::tls::Socket;
-use super::transport::{End, Transport};
-use super::{Alive, Error, Own, Payload, Service, bulk, frame_bytes_max, replica};
+use crate::handshake::{Class, Hello, Identity};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
+use crate::live::{ConnectionSlot, Live, OURS};
+use crate::service::{
+    Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
+    ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
+};
+use crate::tls::Socket;
+use crate::transport::{End, Transport};
+use crate::{Alive, Error, Own, Payload, Service, bulk, frame_bytes_max, replica};
 use futures::FutureExt as _;
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::sync::Mutex;
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 #[derive(Debug)]
-pub(super) enum Channel<Req, Resp> {
+pub(crate) enum Channel<Req, Resp> {
     Dispatched(tarpc::client::Channel<Req, Resp>),
     Bulk(bulk::Client<Req, Resp>),
 }
@@ -48,9 +48,9 @@ type Dialled<Req, Resp> = Result<Arc<Link<Req, Resp>>, Error>;
 
 /// Holds the connection of one class to one node, and opens it again when it is lost.
 #[derive(Debug)]
-pub(super) struct Slot<Req, Resp> {
-    pub(super) node: NodeId,
-    pub(super) address: String,
+pub(crate) struct Slot<Req, Resp> {
+    pub(crate) node: NodeId,
+    pub(crate) address: String,
     class: Class,
     own: Arc<Own>,
     live: Arc<Live>,
@@ -84,7 +84,7 @@ enum Step<Req, Resp> {
 }
 
 impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
-    pub(super) fn new(
+    pub(crate) fn new(
         node: NodeId,
         address: &str,
         class: Class,
@@ -109,14 +109,14 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     /// Closes the connection, if there is one.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         if let Phase::Open(link) = &self.state.lock().phase {
             link.end.set(OURS.to_owned());
         }
     }
 
     /// Resets the backoff, because the node is known to be up.
-    pub(super) fn encourage(&self) {
+    pub(crate) fn encourage(&self) {
         let mut state = self.state.lock();
         state.backoff.reset();
         state.not_before = Instant::now();
@@ -125,7 +125,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     /// The route has changed: the next call connects again, at once.
-    pub(super) fn reroute(&self) {
+    pub(crate) fn reroute(&self) {
         let mut state = self.state.lock();
         if let Phase::Open(link) = &state.phase {
             link.end.set(OURS.to_owned());
@@ -285,7 +285,7 @@ impl<Req, Resp> State<Req, Resp> {
 
 /// The slots of one class of connection, by node.
 #[derive(Debug)]
-pub(super) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
+pub(crate) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
 
 impl<Req, Resp> Default for SlotsOf<Req, Resp> {
     fn default() -> Self {
@@ -295,12 +295,12 @@ impl<Req, Resp> Default for SlotsOf<Req, Resp> {
 
 /// What a slot needs to connect: the identity, the connection table and the routes. Without routes
 /// it always connects directly.
-pub(super) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
+pub(crate) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
 
 impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
     /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
     /// whose connection is closed.
-    pub(super) fn of(
+    pub(crate) fn of(
         &self,
         node: NodeId,
         address: &str,
@@ -319,21 +319,21 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
         slot
     }
 
-    pub(super) fn encourage(&self, node: NodeId) {
+    pub(crate) fn encourage(&self, node: NodeId) {
         let slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
             slot.encourage();
         }
     }
 
-    pub(super) fn reroute(&self, node: NodeId) {
+    pub(crate) fn reroute(&self, node: NodeId) {
         let slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
             slot.reroute();
         }
     }
 
-    pub(super) fn forget(&self, node: NodeId) {
+    pub(crate) fn forget(&self, node: NodeId) {
         let mut slots = self.0.lock();
         if let Some(slot) = slots.remove(&node) {
             slot.close();
@@ -342,7 +342,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
 }
 
 /// Refuses what the other side would refuse to read.
-pub(super) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
+pub(crate) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     // The margin is for the frame's header.
     let bytes = payload.length();
     let bytes_max = frame_bytes_max(class) - 1024;
@@ -359,7 +359,7 @@ pub fn is_duplicate(error: &Error) -> bool {
 
 /// Registers a connection in the table of live incarnations. If another incarnation holds the node
 /// id, it is probed, and evicted unless it responds.
-pub(super) async fn claim(
+pub(crate) async fn claim(
     live: &Arc<Live>,
     node: NodeId,
     incarnation: IncarnationId,
@@ -386,7 +386,7 @@ pub(super) async fn claim(
 }
 
 /// Starts the client side of a connection on the current runtime.
-pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
+pub(crate) fn start<Req: WireRequest, Resp: WireResponse>(
     socket: Socket,
     class: Class,
     end: End,
@@ -422,7 +422,7 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
 }
 
 /// One attempt at a call.
-pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
+pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     channel: &Channel<Req, Resp>,
     address: &str,
     payload: &Payload,
@@ -467,15 +467,15 @@ pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
 
 /// Raft calls to one node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct RaftPeer(pub(super) Arc<Slot<RaftRequest, RaftResponse>>);
+pub struct RaftPeer(pub(crate) Arc<Slot<RaftRequest, RaftResponse>>);
 
 /// Control calls to one node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ControlPeer(pub(super) Arc<Slot<ClusterRequest, ClusterResponse>>);
+pub struct ControlPeer(pub(crate) Arc<Slot<ClusterRequest, ClusterResponse>>);
 
 /// Replica calls to one node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct BulkPeer(pub(super) Arc<Slot<ReplicaRequest, ReplicaResponse>>);
+pub struct BulkPeer(pub(crate) Arc<Slot<ReplicaRequest, ReplicaResponse>>);
 
 /// Makes a call and extracts the matching variant of the response.
 macro_rules! call {
@@ -561,7 +561,7 @@ impl ControlPeer {
     }
 
     /// Gets a ticket for one relayed connection.
-    pub(super) async fn ticket(
+    pub(crate) async fn ticket(
         &self,
         order: Order,
         deadline: Duration,
@@ -570,7 +570,7 @@ impl ControlPeer {
         call!(self.0, order, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
-    pub(super) async fn service(
+    pub(crate) async fn service(
         &self,
         service: Service,
         request: Payload,

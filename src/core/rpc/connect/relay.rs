@@ -17,13 +17,14 @@
 //! - A ticket is issued only to a member, and works once.
 //! - A relay connects only to addresses from its own routes.
 
-use super::handshake::Class;
-use super::live::Live;
+use super::dial;
 use super::peer::{ControlPeer, SlotsOf};
-use super::service::{ClusterRequest, ClusterResponse};
-use super::{Declined, Own, dial};
+use crate::handshake::Class;
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::RELAYS_MAX;
+use crate::live::Live;
+use crate::service::{ClusterRequest, ClusterResponse};
+use crate::{Declined, Own};
 use futures::future::BoxFuture;
 use purlin_base::env::rng;
 use purlin_base::env::sync::Mutex;
@@ -49,7 +50,7 @@ const RELAY_SILENCE_MS: u64 = 10_000;
 /// Its first byte begins neither a hello nor TLS.
 const MAGIC: [u8; 4] = *b"\xF7PRL";
 
-pub(super) type Ticket = [u8; 16];
+pub(crate) type Ticket = [u8; 16];
 
 /// The next node on the way to a peer: the peer itself if the link works.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,49 +61,49 @@ pub struct Hop {
 
 /// What a ticket is for.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Order {
-    pub(super) target: NodeId,
-    pub(super) is_bulk: bool,
+pub(crate) struct Order {
+    pub(crate) target: NodeId,
+    pub(crate) is_bulk: bool,
     /// How many more nodes may relay it. Routes can form a loop for a moment.
     relays_left: u8,
 }
 
 impl Order {
-    pub(super) fn new(target: NodeId, class: Class) -> Self {
+    pub(crate) fn new(target: NodeId, class: Class) -> Self {
         Self { target, is_bulk: class == Class::Bulk, relays_left: RELAYS_MAX }
     }
 }
 
 /// The routes of one node, and the tickets that it has issued.
 #[derive(Debug)]
-pub(super) struct Relay {
+pub(crate) struct Relay {
     own: Arc<Own>,
     live: Arc<Live>,
     /// Connections that are never relayed.
-    pub(super) direct: SlotsOf<ClusterRequest, ClusterResponse>,
+    pub(crate) direct: SlotsOf<ClusterRequest, ClusterResponse>,
     routes: Mutex<BTreeMap<NodeId, Hop>>,
     tickets: Mutex<BTreeMap<Ticket, (Instant, Order)>>,
 }
 
 impl Relay {
-    pub(super) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
+    pub(crate) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
         let routes = Mutex::default();
         let tickets = Mutex::default();
         Arc::new(Self { own, live, direct: SlotsOf::default(), routes, tickets })
     }
 
     /// Calls to `node` over its own link.
-    pub(super) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
+    pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
         ControlPeer(self.direct.of(node, address, Class::Control, (&self.own, &self.live, None)))
     }
 
     /// The node that connections to `target` go through, if any.
-    pub(super) fn via(&self, target: NodeId) -> Option<NodeId> {
+    pub(crate) fn via(&self, target: NodeId) -> Option<NodeId> {
         self.routes.lock().get(&target).map(|hop| hop.node).filter(|node| *node != target)
     }
 
     /// Replaces the routes, and returns the peers whose connections must be made again.
-    pub(super) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) -> Vec<NodeId> {
+    pub(crate) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) -> Vec<NodeId> {
         let mut known = self.routes.lock();
         let mut changed = Vec::new();
         for (target, hop) in &routes {
@@ -114,7 +115,7 @@ impl Relay {
         changed
     }
 
-    pub(super) fn issue(&self, order: Order) -> Result<Ticket, Declined> {
+    pub(crate) fn issue(&self, order: Order) -> Result<Ticket, Declined> {
         let mut tickets = self.tickets.lock();
         let now = Instant::now();
         tickets.retain(|_, (until, _)| *until > now);
@@ -127,7 +128,7 @@ impl Relay {
     }
 
     /// A socket that ends at the order's target. Boxed, because connecting makes a call.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         &self,
         order: Order,
         until: Instant,
@@ -158,7 +159,7 @@ impl Relay {
 
     /// Redeems the ticket of a new connection. Returns the onward connection, unless this node is
     /// the target.
-    pub(super) async fn accept(
+    pub(crate) async fn accept(
         &self,
         socket: &mut TcpStream,
         until: Instant,
@@ -210,7 +211,7 @@ pub async fn read_preface(
 }
 
 /// Copies bytes both ways, until either side closes or falls silent.
-pub(super) async fn splice(mut one: TcpStream, mut other: TcpStream) {
+pub(crate) async fn splice(mut one: TcpStream, mut other: TcpStream) {
     let (mut from_one, mut to_one) = one.split();
     let (mut from_other, mut to_other) = other.split();
     let ended = tokio::select! {

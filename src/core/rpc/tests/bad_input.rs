@@ -1,11 +1,12 @@
 //! Garbage, half frames, huge lengths and floods: the connection ends, others go on.
 
 use super::*;
+use crate::connect::dial;
 use crate::frame::{Frame, FrameReader, Kind};
 use crate::handshake::Class;
 use crate::limits::RPC_HANDSHAKES_PER_ADDRESS_MAX;
 use crate::tls::Socket;
-use crate::{dial, frame_bytes_max, handshake};
+use crate::{frame_bytes_max, handshake};
 use purlin_base::env::rng::Seeded;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};

@@ -270,9 +270,10 @@ async fn a_silent_peer_is_given_up_on_both_sides_and_a_quiet_one_is_not() {
     // Quiet: no calls at all, longer than silence may be. Silent: reads and writes nothing.
     let quiet = pool.raft(NodeId(1), &server.address);
     quiet.append_entries(Payload::encode(&1u64), LONG).await.expect("answered");
-    let hello = crate::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
-    let (mut silent, _) =
-        crate::dial::dial(&server.address, Class::Bulk, &hello, None).await.expect("let in");
+    let hello = crate::connect::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
+    let (mut silent, _) = crate::connect::dial::dial(&server.address, Class::Bulk, &hello, None)
+        .await
+        .expect("let in");
     let mut news_of_server = server.pool.disconnections();
     let gone = news_of_server.recv().await.expect("told");
     assert_eq!((gone.node, gone.class), (NodeId(3), Class::Bulk));

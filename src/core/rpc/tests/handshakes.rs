@@ -1,8 +1,9 @@
 //! Who may talk to whom, and what is said when not.
 
 use super::*;
+use crate::connect::dial;
 use crate::handshake::{self, Class, Hello, Identity, Reason, Refusal, Welcome};
-use crate::{Alive, Error, admit, dial, identify};
+use crate::{Alive, Error, admit, identify};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -119,9 +120,9 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
     // On a control connection, too, only admission is answered.
     let (socket, _) =
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
-    let channel = crate::peer::start(socket, Class::Control, Default::default(), None);
+    let channel = crate::connect::peer::start(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
-    let response = crate::peer::call_over(
+    let response = crate::connect::peer::call_over(
         &channel,
         &server.address,
         &request,

@@ -1,6 +1,6 @@
 //! Connections through other nodes. A link is broken by giving the caller a wrong address.
 
-use super::super::relay::{Order, preface, read_preface};
+use super::super::connect::relay::{Order, preface, read_preface};
 use super::super::{Class, Error, Hop, Payload, Pool};
 use super::{LONG, TestNode, caller, node, number};
 use purlin_base::env::rng::Seeded;

@@ -8,10 +8,10 @@
 mod streams;
 
 use super::Payload;
-use super::dial::{dial_by, hello_of};
+use super::connect::dial::{dial_by, hello_of};
+use super::connect::peer::{Origin, claim};
+use super::connect::relay::Order;
 use super::handshake::{Class, Hello};
-use super::peer::{Origin, claim};
-use super::relay::Order;
 use super::tls::Socket;
 use super::transport::End;
 use bytes::Bytes;

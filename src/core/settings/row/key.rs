@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key's type fits its row, which is checked at compile time.
 
-use super::{ConfigKind, Dynamic, Setting, entries};
+use crate::{ConfigKind, Dynamic, Setting, entries};
 use purlin_base::types::direct_writes::DirectWrites;
 use std::borrow::Cow;
 use std::collections::BTreeMap;

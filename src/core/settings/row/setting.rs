@@ -2,7 +2,7 @@
 //!
 //! Code that treats some settings specially reads a property of the row, not a list of names.
 
-use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid, entries};
+use crate::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid, entries};
 use purlin_base::types::version::Feature;
 use std::borrow::Cow;
 

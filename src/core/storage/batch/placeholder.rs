@@ -37,17 +37,17 @@ fn header_crc(header: &BatchHeader) -> u32 {
 }
 
 /// The header for a corrupt range of `bytes`, which are at least those of a header.
-pub(super) fn placeholder(offsets: Range<Offset>, bytes: u64) -> Encoded {
+pub(crate) fn placeholder(offsets: Range<Offset>, bytes: u64) -> Encoded {
     let header = header(offsets, bytes, LeaderEpoch::NONE, PLACEHOLDER);
     BatchHeader { crc: header_crc(&header), ..header }.encode()
 }
 
-pub(super) fn is_placeholder(header: &BatchHeader) -> bool {
+pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
     header.base_timestamp == PLACEHOLDER && header.crc == header_crc(header)
 }
 
 /// A whole batch that uses up `offsets`.
-pub(super) fn filler(offsets: Range<Offset>, epoch: LeaderEpoch) -> Encoded {
+pub(crate) fn filler(offsets: Range<Offset>, epoch: LeaderEpoch) -> Encoded {
     let header = header(offsets, BatchHeader::SIZE as u64, epoch, FILLER);
     let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
     BatchHeader { crc, ..header }.encode()

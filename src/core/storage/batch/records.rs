@@ -9,7 +9,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The first record whose offset lies in the range and whose timestamp passes the test.
-pub(super) fn find(
+pub(crate) fn find(
     header: &BatchHeader,
     batch: &[u8],
     from: Offset,
@@ -26,7 +26,7 @@ pub(super) fn find(
 }
 
 /// Visits the records among `offsets`.
-pub(super) fn each(
+pub(crate) fn each(
     header: &BatchHeader,
     batch: &[u8],
     offsets: Range<Offset>,
@@ -42,7 +42,7 @@ pub(super) fn each(
 }
 
 /// The marker in a control batch, with its timestamp.
-pub(super) fn marker(
+pub(crate) fn marker(
     header: &BatchHeader,
     batch: &[u8],
 ) -> Result<Option<(ControlRecord, TimestampMs)>, BatchError> {

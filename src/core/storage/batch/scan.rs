@@ -9,7 +9,7 @@ use std::io;
 
 /// What lies at the scanner's position.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The end that the scanner was given.
     End,
     /// A header whose batch fits before the end. The checksum is not verified.
@@ -25,7 +25,7 @@ pub(super) enum Step {
 }
 
 /// Reads ahead in large pieces and steps from header to header.
-pub(super) struct Scanner<'a> {
+pub(crate) struct Scanner<'a> {
     file: &'a dyn DiskFile,
     /// Where the next batch begins.
     next: u64,
@@ -36,12 +36,12 @@ pub(super) struct Scanner<'a> {
 
 impl<'a> Scanner<'a> {
     /// From one position, which must be the start of a batch, to another.
-    pub(super) fn new(file: &'a dyn DiskFile, from: u64, end: u64) -> Self {
+    pub(crate) fn new(file: &'a dyn DiskFile, from: u64, end: u64) -> Self {
         Self { file, next: from, end, buffer: Vec::new(), buffer_at: from }
     }
 
     /// Steps over one batch.
-    pub(super) fn step(&mut self) -> io::Result<Step> {
+    pub(crate) fn step(&mut self) -> io::Result<Step> {
         let position = self.next;
         if position >= self.end {
             return Ok(Step::End);
@@ -57,12 +57,12 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    pub(super) fn free_buffer(&mut self) {
+    pub(crate) fn free_buffer(&mut self) {
         self.buffer = Vec::new();
     }
 
     /// `count` bytes at `position`, or fewer where the file ends.
-    pub(super) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
+    pub(crate) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let buffered = self.buffer_at + self.buffer.len() as u64;
         if position < self.buffer_at || position + count as u64 > buffered {
             let want = count.max(limits::SCAN_BUFFER_BYTES);

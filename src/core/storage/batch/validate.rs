@@ -1,7 +1,7 @@
 //! Whether a batch from a client may be appended; the rules are those of Kafka's broker.
 
-use super::config::{LogConfig, Origin};
-use super::error::{AppendError, RecordError};
+use crate::config::{LogConfig, Origin};
+use crate::error::{AppendError, RecordError};
 use crate::limits;
 use bytes::{Bytes, BytesMut};
 use purlin_base::env::spawn;
@@ -25,25 +25,25 @@ const QUICK_RATIO_MAX: usize = 255;
 
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
-pub(super) struct Checked {
-    pub(super) header: BatchHeader,
+pub(crate) struct Checked {
+    pub(crate) header: BatchHeader,
     /// The largest timestamp of its records, whatever the header says.
-    pub(super) max_timestamp: TimestampMs,
+    pub(crate) max_timestamp: TimestampMs,
 }
 
 /// A batch on its way to a leader's log. Its header is parsed once.
 #[derive(Debug)]
 pub struct Incoming {
-    pub(super) batch: Body,
+    pub(crate) batch: Body,
     header: Result<BatchHeader, BatchError>,
-    pub(super) checked: Option<Result<Checked, AppendError>>,
+    pub(crate) checked: Option<Result<Checked, AppendError>>,
     /// Whether the response waits for a flush, so that the batch may wait in memory.
-    pub(super) may_queue: bool,
+    pub(crate) may_queue: bool,
     checks_delays: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Body {
+pub(crate) enum Body {
     Shared(Bytes),
     /// Its part of a request's buffer, where it can be stamped.
     Part(BytesMut),
@@ -62,7 +62,7 @@ impl std::ops::Deref for Body {
 
 impl Body {
     /// Copies the bytes only if others hold them too.
-    pub(super) fn into_mut(self) -> BytesMut {
+    pub(crate) fn into_mut(self) -> BytesMut {
         match self {
             Self::Shared(bytes) => bytes.into(),
             Self::Part(bytes) => bytes,
@@ -162,12 +162,12 @@ impl Incoming {
     }
 }
 
-pub(super) fn invalid(message: impl Into<String>) -> AppendError {
+pub(crate) fn invalid(message: impl Into<String>) -> AppendError {
     AppendError::InvalidRecord { message: message.into(), records: Vec::new() }
 }
 
 /// Checks exactly one batch, as a leader gets it.
-pub(super) fn check(
+pub(crate) fn check(
     incoming: &Incoming,
     config: &LogConfig,
     origin: Origin,

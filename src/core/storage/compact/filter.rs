@@ -5,12 +5,12 @@
 //! the batches, here and on every replica that copies them.
 
 use super::Expiry;
-use super::expiring::Expiring;
 use super::keys::KeyMap;
+use crate::batch::records;
 use crate::config::AbortedTransaction;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
-use crate::producers::Producers;
-use crate::records;
+use crate::state::expiring::Expiring;
+use crate::state::producers::Producers;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{
     BatchError, BatchHeader, ControlKind, RawRecords, TimestampKind, pack_records, unpack_records,
@@ -112,7 +112,7 @@ impl Filter {
         (producers, settled): (&Producers, Offset),
         aborted: Aborted,
     ) -> Self {
-        let active = |producer: &crate::producers::Producer| Active {
+        let active = |producer: &crate::state::producers::Producer| Active {
             epoch: producer.epoch,
             has_batches: !producer.batches.is_empty(),
             last_settled: (producer.batches.iter().map(|seen| seen.last_offset))

@@ -17,20 +17,18 @@
 //!
 //! Must never: hold the lock while it reads or writes records, or decide when to run.
 
-mod expiring;
 mod filter;
 mod keys;
 pub mod occupied;
 mod output;
 mod plan;
-pub(super) mod progress;
 mod replace;
 mod round;
 
 pub(super) use replace::end_replacements;
 pub use round::compact;
 
-use super::core::Log;
+use super::local::log::Log;
 use purlin_base::types::Offset;
 
 /// A log that can be compacted, with its lock inside.

@@ -3,11 +3,12 @@
 use super::filter::{Fate, FilteredBatch, placeholder};
 use super::plan::{Plan, Source};
 use crate::config::AbortedTransaction;
+use crate::directory::gap_index;
 use crate::error::Error;
-use crate::files::{FileKind, path_of, unless_missing};
-use crate::index::Entry;
-use crate::segment::Indexed;
-use crate::{gap_index, txn_index};
+use crate::file::access::{FileKind, path_of, unless_missing};
+use crate::file::index::Entry;
+use crate::local::txn_index;
+use crate::segments::segment::Indexed;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};

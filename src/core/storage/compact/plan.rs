@@ -2,14 +2,14 @@
 
 use super::filter::Aborted;
 use super::{CompactionLimits, Dirtiness};
-use crate::core::Log;
-use crate::epochs::Epochs;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::shared::Shared;
 use crate::error::Error;
-use crate::moves::MoveWatch;
-use crate::producers::Producers;
-use crate::segment::Segment;
-use crate::segment_files::SegmentFiles;
-use crate::shared::Shared;
+use crate::local::log::Log;
+use crate::segments::segment::Segment;
+use crate::state::epochs::Epochs;
+use crate::state::moves::MoveWatch;
+use crate::state::producers::Producers;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::path::PathBuf;

@@ -10,14 +10,14 @@
 //! indexes anew. A truncation in between has to end the replacement first.
 
 use super::output::{Finished, cleaned_path};
-use crate::dir::LogDir;
-use crate::editor::{Editor, Replaced};
+use crate::directory::log_dir::LogDir;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{End, Extent, Walker};
 use crate::error::Error;
-use crate::files::{FileKind, parse_name, path_of, remove};
-use crate::moves::MoveWatch;
-use crate::segment::Segment;
-use crate::segment_files::SegmentFiles;
-use crate::walk::{End, Extent, Walker};
+use crate::file::access::{FileKind, parse_name, path_of, remove};
+use crate::segments::editor::{Editor, Replaced};
+use crate::segments::segment::Segment;
+use crate::state::moves::MoveWatch;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;

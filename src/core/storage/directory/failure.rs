@@ -2,12 +2,12 @@
 //!
 //! Invariant: a failure is final, and the first one decides the reason and the remedy.
 
-use super::dir::LogDir;
-use super::error::{Disorder, Error, is_descriptor_shortage, is_full};
+use super::log_dir::LogDir;
+use crate::error::{Disorder, Error, is_descriptor_shortage, is_full};
 use std::{fmt, io};
 
 #[derive(Debug, Default)]
-pub(super) struct Failure {
+pub(crate) struct Failure {
     reason: Option<String>,
     is_reopenable: bool,
 }
@@ -18,7 +18,7 @@ impl LogDir {
         self.failure.is_reopenable
     }
 
-    pub(super) fn check_failure(&self) -> Result<(), Error> {
+    pub(crate) fn check_failure(&self) -> Result<(), Error> {
         self.failure.reason.as_ref().map_or(Ok(()), |why| Err(Error::Failed(why.to_owned())))
     }
 
@@ -28,7 +28,7 @@ impl LogDir {
     }
 
     /// As [`Self::fail`]. The `cause` tells whether reopening helps.
-    pub(super) fn fail_by(&mut self, why: &str, cause: Option<&io::Error>) {
+    pub(crate) fn fail_by(&mut self, why: &str, cause: Option<&io::Error>) {
         purlin_base::error!(dir = %self.display(), why, "the log accepts no more writes");
         if self.failure.reason.is_none() {
             let is_reopenable = cause.is_some_and(|cause| self.reopening_fixes(cause));
@@ -43,7 +43,7 @@ impl LogDir {
     }
 
     /// As [`Self::require`], for what the segments assert.
-    pub(super) fn require_order<T>(&mut self, result: Result<T, Disorder>) -> Result<T, Error> {
+    pub(crate) fn require_order<T>(&mut self, result: Result<T, Disorder>) -> Result<T, Error> {
         result.map_err(|Disorder(what)| self.violated(&what))
     }
 
@@ -55,7 +55,7 @@ impl LogDir {
     }
 
     /// Marks the log as failed if this is an error.
-    pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
             Ok(_) => {}
             Err(error @ Error::Io { source, .. }) => self.fail_by(&error.to_string(), Some(source)),
@@ -65,7 +65,7 @@ impl LogDir {
     }
 
     /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.
-    pub(super) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
             result
         } else {
@@ -83,7 +83,7 @@ impl LogDir {
                 && matches!(self.disk.exists(self), Ok(true)))
     }
 
-    pub(super) fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.reason.as_deref()
     }
 }

@@ -12,8 +12,8 @@
 //!   evidence. The scrub writes it again.
 //! - Rows are removed durably before another batch takes their position.
 
-use super::files::FileKind;
 use super::segment_files::SegmentFiles;
+use crate::file::access::FileKind;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
@@ -27,7 +27,7 @@ const ROW_BYTES: usize = 16;
 /// Rows that are read or written at a time.
 const BLOCK_ROWS: usize = 1024;
 
-pub(super) type Row = [u8; ROW_BYTES];
+pub(crate) type Row = [u8; ROW_BYTES];
 
 fn encode(position: u64, base_offset: Offset, batch_crc: u32) -> Row {
     let mut row = [0; ROW_BYTES];
@@ -52,14 +52,14 @@ fn read_rows(file: &dyn DiskFile, first: u64, count: usize) -> io::Result<Vec<Ro
 
 /// Finds the rows for batches that are shown to it in order.
 #[derive(Debug, Default)]
-pub(super) struct Gaps {
+pub(crate) struct Gaps {
     /// Position, base offset and checksum of the last batch, unless it has a row.
     previous: Option<(u64, Offset, u32)>,
 }
 
 impl Gaps {
     /// `next` is the offset at which the batch before ended.
-    pub(super) fn pass(
+    pub(crate) fn pass(
         &mut self,
         position: u64,
         header: &BatchHeader,
@@ -74,7 +74,7 @@ impl Gaps {
 
 /// Looks up rows, fastest in the order of their positions.
 #[derive(Default)]
-pub(super) struct GapIndex {
+pub(crate) struct GapIndex {
     file: Option<Arc<dyn DiskFile>>,
     /// All rows of the positions in `covered`.
     rows: Vec<Row>,
@@ -82,23 +82,23 @@ pub(super) struct GapIndex {
 }
 
 impl GapIndex {
-    pub(super) fn new(file: Option<Arc<dyn DiskFile>>) -> Self {
+    pub(crate) fn new(file: Option<Arc<dyn DiskFile>>) -> Self {
         Self { file, ..Self::default() }
     }
 
-    pub(super) fn of(files: &SegmentFiles) -> Self {
+    pub(crate) fn of(files: &SegmentFiles) -> Self {
         Self::new(files.has_gap_index().then(|| files.index(FileKind::GapIndex).ok()).flatten())
     }
 
     /// Whether the batch at `position` has the right base offset; `None` if it has no row.
-    pub(super) fn confirms(&mut self, position: u64, header: &BatchHeader) -> Option<bool> {
+    pub(crate) fn confirms(&mut self, position: u64, header: &BatchHeader) -> Option<bool> {
         let row = self.find(position)?;
         let base_offset = Offset((&row[4..]).get_i64_le());
         (row == encode(position, base_offset, header.crc))
             .then_some(base_offset == header.base_offset)
     }
 
-    pub(super) fn contains(&mut self, row: &Row) -> bool {
+    pub(crate) fn contains(&mut self, row: &Row) -> bool {
         self.find(position_of(row)) == Some(*row)
     }
 
@@ -128,20 +128,20 @@ fn rows_from(file: &dyn DiskFile, position: u64) -> io::Result<Vec<Row>> {
 }
 
 /// Adds rows for the segment's newest batches. The caller has to sync the file.
-pub(super) fn append(file: &dyn DiskFile, rows: &[Row]) -> io::Result<()> {
+pub(crate) fn append(file: &dyn DiskFile, rows: &[Row]) -> io::Result<()> {
     let length = file.len()?;
     file.write_all_at(rows.as_flattened(), length - length % ROW_BYTES as u64)
 }
 
 /// Opens a segment's gap index for [`append`], and creates it if needed.
-pub(super) fn open(files: &SegmentFiles) -> io::Result<Arc<dyn DiskFile>> {
+pub(crate) fn open(files: &SegmentFiles) -> io::Result<Arc<dyn DiskFile>> {
     let file = files.index_for_writing(FileKind::GapIndex)?;
     files.set_has_gap_index(true);
     Ok(file)
 }
 
 /// Durably removes the rows from `position` on, and those after a torn or unreadable one.
-pub(super) fn truncate(files: &SegmentFiles, position: u64) -> io::Result<()> {
+pub(crate) fn truncate(files: &SegmentFiles, position: u64) -> io::Result<()> {
     if !files.has_gap_index() {
         return Ok(());
     }
@@ -164,7 +164,7 @@ pub(super) fn truncate(files: &SegmentFiles, position: u64) -> io::Result<()> {
 
 /// Writes a whole index under a temporary name. A segment without gaps gets no file.
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
@@ -174,11 +174,11 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, base: Offset) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, base: Offset) -> Self {
         Self { disk, path, file: None, gaps: Gaps::default(), next: base, rows: Vec::new() }
     }
 
-    pub(super) fn add(&mut self, position: u64, header: &BatchHeader) -> io::Result<()> {
+    pub(crate) fn add(&mut self, position: u64, header: &BatchHeader) -> io::Result<()> {
         self.rows.extend(self.gaps.pass(position, header, self.next));
         self.next = header.next_offset();
         if self.rows.len() >= BLOCK_ROWS { self.write() } else { Ok(()) }
@@ -193,7 +193,7 @@ impl Writer {
     }
 
     /// Syncs the file, and returns whether there is one.
-    pub(super) fn finish(mut self) -> io::Result<bool> {
+    pub(crate) fn finish(mut self) -> io::Result<bool> {
         if !self.rows.is_empty() {
             self.write()?;
         }
@@ -204,7 +204,7 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placeholder::filler;
+    use crate::batch::placeholder::filler;
     use purlin_base::env::disk_memory::MemoryDisk;
     use purlin_base::types::LeaderEpoch;
 

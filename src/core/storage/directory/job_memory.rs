@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 /// Batches up to this size are read without a reservation.
-pub(super) const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The longest wait for memory. It is shorter than the deadlines of audits' and repairs' calls.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -33,12 +33,12 @@ pub struct MemoryTaken;
 pub struct JobMemory(Budget);
 
 impl JobMemory {
-    pub(super) fn new(budget: MemoryBudget) -> Self {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
         Self(Budget::new(budget.share(Pool::RESPONSES)))
     }
 
     /// Reserves memory for a batch, unless it is small. This blocks the thread.
-    pub(super) fn reserve(
+    pub(crate) fn reserve(
         &self,
         bytes: usize,
         queueing: Queueing,

@@ -2,9 +2,9 @@
 
 use purlin_base::types::version::VersionGate;
 
-/// What the logs of one [`Shared`](super::Shared) write, and expect to find.
+/// What the logs of one [`Shared`](crate::Shared) write, and expect to find.
 #[derive(Debug)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     /// The files of the first release, which every release can open. A log reads the newer files
     /// that it finds, but starts none and misses none. The metadata's log and the offline tools use
     /// this, because another release may open their directory next.

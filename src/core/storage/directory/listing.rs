@@ -1,8 +1,8 @@
 //! What a log's directory holds, by the names of its files.
 
-use super::durable::Key;
-use super::error::Error;
-use super::files::{FileKind, parse_name, unless_missing};
+use crate::durability::offsets::Key;
+use crate::error::Error;
+use crate::file::access::{FileKind, parse_name, unless_missing};
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicPartition};
@@ -10,15 +10,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The files of a log's directory.
-pub(super) struct Listing {
-    pub(super) names: BTreeSet<String>,
+pub(crate) struct Listing {
+    pub(crate) names: BTreeSet<String>,
     /// Base offsets of the segments, in order.
-    pub(super) bases: Vec<Offset>,
+    pub(crate) bases: Vec<Offset>,
 }
 
 impl Listing {
     /// A missing directory is empty.
-    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let entries = unless_missing(disk.list(dir)).map_err(Error::io(dir))?;
         let names = entries
             .into_iter()
@@ -30,14 +30,14 @@ impl Listing {
         Ok(listing)
     }
 
-    pub(super) fn offsets_of(&self, kind: FileKind) -> impl Iterator<Item = Offset> {
+    pub(crate) fn offsets_of(&self, kind: FileKind) -> impl Iterator<Item = Offset> {
         let parsed = self.names.iter().filter_map(|name| parse_name(name));
         parsed.filter(move |file| file.1 == kind).map(|file| file.0)
     }
 }
 
 /// Whether the node has renamed a directory of this replica, to delete it or as a stray.
-pub(super) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
+pub(crate) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
     let (topic_id, index) = key;
     let mark = format!(".{topic_id}");
     // A long name is shortened, and loses its partition number.

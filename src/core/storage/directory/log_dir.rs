@@ -1,12 +1,12 @@
 //! A log's directory, and what all of the log's parts need to work in it.
 
-use super::durable::{Durable, Key};
-use super::error::Error;
 use super::failure::Failure;
-use super::files::{FileKind, parse_name, path_of, remove};
 use super::job_memory::JobMemory;
-use super::producers::Producers;
 use super::shared::Shared;
+use crate::durability::offsets::{Durable, Key};
+use crate::error::Error;
+use crate::file::access::{FileKind, parse_name, path_of, remove};
+use crate::state::producers::Producers;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::version::Feature;
@@ -18,15 +18,15 @@ use std::sync::Arc;
 /// Where a log is stored, and whether that has failed. It knows nothing of the log's contents.
 #[derive(Debug)]
 pub struct LogDir {
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) path: PathBuf,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) shared: Arc<Shared>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) path: PathBuf,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) shared: Arc<Shared>,
     /// The log's key in `durable-offsets`.
-    pub(super) key: Option<Key>,
+    pub(crate) key: Option<Key>,
     /// Whether another replica can supply a batch that this one cannot verify.
     pub has_peers: bool,
-    pub(super) failure: Failure,
+    pub(crate) failure: Failure,
 }
 
 impl Deref for LogDir {
@@ -42,12 +42,12 @@ impl LogDir {
         self.shared.supports(feature)
     }
 
-    pub(super) fn has_full_layout(&self) -> bool {
+    pub(crate) fn has_full_layout(&self) -> bool {
         self.shared.has_full_layout()
     }
 
     /// Links the log's idempotency keys to the node's index.
-    pub(super) fn list_keys(&self, producers: &mut Producers) {
+    pub(crate) fn list_keys(&self, producers: &mut Producers) {
         if let Some((_, partition)) = self.key {
             producers.keys.list_in(self.shared.key_index(), partition);
         }
@@ -58,27 +58,27 @@ impl LogDir {
         self.shared.job_memory.clone()
     }
 
-    /// Charges the tail cache for the rest of a buffer of which [parts](super::Incoming::part) were appended.
+    /// Charges the tail cache for the rest of a buffer of which [parts](crate::Incoming::part) were appended.
     pub fn charge_tail(&self, bytes: usize) {
         self.shared.tails.charge(bytes);
     }
 
     /// Makes the names of its files durable.
-    pub(super) fn sync(&self) -> Result<(), Error> {
+    pub(crate) fn sync(&self) -> Result<(), Error> {
         self.disk.sync_dir(self).map_err(Error::io(self))
     }
 
-    pub(super) fn read_derived(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn read_derived(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         self.shared.read_derived(&*self.disk, path)
     }
 
     /// Removes one file of a segment, which may be gone already.
-    pub(super) fn remove(&self, base: Offset, kind: FileKind) -> Result<(), Error> {
+    pub(crate) fn remove(&self, base: Offset, kind: FileKind) -> Result<(), Error> {
         remove(&*self.disk, &path_of(self, base, kind))
     }
 
     /// The offsets of the producer snapshots that are there, in order.
-    pub(super) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
+    pub(crate) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
         let names = self.disk.list(self).map_err(Error::io(self))?;
         let snapshot = |name: &str| match parse_name(name) {
             Some((offset, FileKind::Snapshot)) => Some(offset),
@@ -88,7 +88,7 @@ impl LogDir {
     }
 
     /// Removes the producer snapshots at the offsets that are chosen.
-    pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
+    pub(crate) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
         for offset in self.snapshot_offsets()? {
             if chosen(offset) {
                 self.remove(offset, FileKind::Snapshot)?;
@@ -98,7 +98,7 @@ impl LogDir {
     }
 
     /// Withdraws the promise for offsets from `end` on, before they are truncated.
-    pub(super) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
+    pub(crate) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
         self.change_durable(|old| {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
             let flushed = old.flushed.min(end);
@@ -109,7 +109,7 @@ impl LogDir {
     }
 
     /// Changes or removes the log's entry durably, if it has one.
-    pub(super) fn change_durable(
+    pub(crate) fn change_durable(
         &self,
         change: impl FnOnce(Durable) -> Option<Durable>,
     ) -> Result<(), Error> {

@@ -4,12 +4,12 @@
 //! durable record of a loss, which health reports until an operator acknowledges it. At the size
 //! limit, files of milder reasons go first, then older ones; the record of a loss is only emptied.
 
-use super::dir::LogDir;
-use super::error::{Error, is_full};
-use super::files::{FileKind, copy_range, parse_name, unless_missing};
-use super::scan::is_zero_filled;
+use super::log_dir::LogDir;
 use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Item, Walker};
+use crate::batch::scan::is_zero_filled;
+use crate::error::{Error, is_full};
+use crate::file::access::{FileKind, copy_range, parse_name, unless_missing};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
@@ -159,10 +159,10 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
 }
 
 /// Bytes of a segment file.
-pub(super) type Piece<'a> = (&'a SegmentFiles, Range<u64>);
+pub(crate) type Piece<'a> = (&'a SegmentFiles, Range<u64>);
 
 /// A file to copy from.
-pub(super) trait Source {
+pub(crate) trait Source {
     fn open(&self) -> io::Result<Arc<dyn DiskFile>>;
 }
 
@@ -179,11 +179,11 @@ impl Source for Arc<dyn DiskFile> {
 }
 
 #[derive(Debug)]
-pub(super) struct Quarantine {
+pub(crate) struct Quarantine {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     dir: PathBuf,
-    pub(super) bytes_max: u64,
+    pub(crate) bytes_max: u64,
     /// Held during I/O. True once the directory has been listed.
     writer: Mutex<bool>,
     /// Never held during I/O, so that health can be assessed while the disk hangs.
@@ -191,7 +191,7 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         Self {
             disk,
             data_dir: data_dir.to_owned(),
@@ -202,7 +202,7 @@ impl Quarantine {
         }
     }
 
-    pub(super) fn files(&self) -> Vec<Quarantined> {
+    pub(crate) fn files(&self) -> Vec<Quarantined> {
         self.listing.lock().clone()
     }
 
@@ -211,7 +211,7 @@ impl Quarantine {
     }
 
     /// Lists the directory once, and afterwards forgets the files that an operator has removed.
-    pub(super) fn refresh(&self) -> Result<(), Error> {
+    pub(crate) fn refresh(&self) -> Result<(), Error> {
         let mut is_listed = self.writer.lock();
         let mut files = self.known(&mut is_listed).map_err(Error::io(&self.dir))?;
         files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
@@ -220,7 +220,7 @@ impl Quarantine {
     }
 
     /// Gives the record of a loss a reason that health does not report.
-    pub(super) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
+    pub(crate) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
         let _writer = self.writer.lock();
         let mut files = self.files();
         let Some(known) = files.iter_mut().find(|one| one.path == file.path) else { return Ok(()) };
@@ -271,7 +271,7 @@ impl Quarantine {
     }
 
     /// Copies bytes here, durably. A full disk does not stop the caller.
-    pub(super) fn keep(
+    pub(crate) fn keep(
         &self,
         log: &str,
         offsets: Range<Offset>,
@@ -375,7 +375,7 @@ impl Quarantine {
 
 impl LogDir {
     /// Copies bytes to the quarantine, durably. A full disk does not stop the caller.
-    pub(super) fn quarantine(
+    pub(crate) fn quarantine(
         &self,
         offsets: Range<Offset>,
         reason: Reason,

@@ -23,15 +23,15 @@ const REMOVED_FILES_WAITING_MAX: usize = 64;
 
 /// The removed files of a data directory that are still open.
 #[derive(Debug)]
-pub(super) struct RemovedFiles(Arc<Chores<Arc<dyn DiskFile>>>);
+pub(crate) struct RemovedFiles(Arc<Chores<Arc<dyn DiskFile>>>);
 
 impl RemovedFiles {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Chores::new("free removed files", |file: Arc<dyn DiskFile>| shorten(&*file)))
     }
 
     /// Takes a file that was removed, and that nobody uses any more.
-    pub(super) fn free(&self, file: Arc<dyn DiskFile>) {
+    pub(crate) fn free(&self, file: Arc<dyn DiskFile>) {
         // What is small, or one too many, is freed here and now, by being closed.
         let is_large = file.len().is_ok_and(|length| length > REMOVED_PIECE_BYTES);
         if is_large && self.0.count() < REMOVED_FILES_WAITING_MAX {

@@ -1,11 +1,11 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
 
-use super::dir::LogDir;
-use super::files::{FileKind, path_of, unless_missing};
-use super::page_window::{Access, Readers, Span};
+use super::log_dir::LogDir;
 use super::shared::Shared;
 use super::stage::StagedFile;
-use super::unreadable::BadBlocks;
+use crate::file::access::{FileKind, path_of, unless_missing};
+use crate::file::unreadable::BadBlocks;
+use crate::state::page_window::{Access, Readers, Span};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -28,9 +28,9 @@ const PROBES_SKIPPED_AFTER_MISS: u32 = 64;
 
 /// Where the files of a segment are, and those that are open.
 #[derive(Debug)]
-pub(super) struct SegmentFiles {
+pub(crate) struct SegmentFiles {
     id: u64,
-    pub(super) base: Offset,
+    pub(crate) base: Offset,
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     shared: Arc<Shared>,
@@ -40,9 +40,9 @@ pub(super) struct SegmentFiles {
     /// Whether the files were removed.
     is_removed: AtomicBool,
     /// Whether removal has begun, so that a missing file is no fault.
-    pub(super) is_leaving: AtomicBool,
+    pub(crate) is_leaving: AtomicBool,
     /// Whether an index entry was found that does not fit the log.
-    pub(super) suspect: AtomicBool,
+    pub(crate) suspect: AtomicBool,
     /// Whether the transaction index failed its check. It is not used until it is rebuilt.
     txn_index_suspect: AtomicBool,
     has_gap_index: AtomicBool,
@@ -51,8 +51,8 @@ pub(super) struct SegmentFiles {
     /// The reads that will not look for its bytes in the page cache, because one has missed them.
     probes_skipped: AtomicU32,
     /// Whether a lookup met a hole that the log does not know.
-    pub(super) needs_scrub: AtomicBool,
-    pub(super) bad_blocks: Arc<BadBlocks>,
+    pub(crate) needs_scrub: AtomicBool,
+    pub(crate) bad_blocks: Arc<BadBlocks>,
     /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
     was_used: AtomicBool,
     used_ms: AtomicI64,
@@ -70,7 +70,7 @@ impl Drop for SegmentFiles {
 }
 
 impl SegmentFiles {
-    pub(super) fn new(dir: &LogDir, base: Offset) -> Self {
+    pub(crate) fn new(dir: &LogDir, base: Offset) -> Self {
         let disk = Arc::clone(&dir.disk);
         let shared = Arc::clone(&dir.shared);
         Self {
@@ -98,21 +98,21 @@ impl SegmentFiles {
     }
 
     /// Tells this segment from all others that the process has opened in its data directory.
-    pub(super) fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.id
     }
 
-    pub(super) fn path(&self, kind: FileKind) -> PathBuf {
+    pub(crate) fn path(&self, kind: FileKind) -> PathBuf {
         path_of(&self.dir, self.base, kind)
     }
 
-    pub(super) fn pinned(&self) -> Option<Arc<StagedFile>> {
+    pub(crate) fn pinned(&self) -> Option<Arc<StagedFile>> {
         // No code that can panic runs under this lock.
         self.pinned.lock().clone()
     }
 
     /// The log file, for reading. Its bad blocks read as corrupt bytes.
-    pub(super) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.bad_blocks.around_opened(match self.pinned() {
             Some(file) => Ok(file),
             None => self.cached(FileKind::Log, OpenMode::Read),
@@ -120,7 +120,7 @@ impl SegmentFiles {
     }
 
     /// The file if it is open already, because opening it may wait for the device.
-    pub(super) fn if_open(&self, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
+    pub(crate) fn if_open(&self, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
         match (kind == FileKind::Log).then(|| self.pinned()).flatten() {
             Some(file) => Some(file),
             None => self.shared.open_files.touch((self.id, kind)),
@@ -128,28 +128,28 @@ impl SegmentFiles {
     }
 
     /// Whether its batches are consecutive, intact and not empty, as far as is known.
-    pub(super) fn is_regular(&self) -> bool {
+    pub(crate) fn is_regular(&self) -> bool {
         !self.has_gap_index() && !self.is_irregular.load(Ordering::Relaxed)
     }
 
     /// Notes that bytes of the log file were not in the page cache.
-    pub(super) fn note_miss(&self) {
+    pub(crate) fn note_miss(&self) {
         self.probes_skipped.store(PROBES_SKIPPED_AFTER_MISS, Ordering::Relaxed);
     }
 
     /// Whether this read should look for its bytes in the page cache. It counts the read.
-    pub(super) fn may_probe(&self) -> bool {
+    pub(crate) fn may_probe(&self) -> bool {
         let skip = |left: u32| left.checked_sub(1);
         self.probes_skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
-    pub(super) fn set_irregular(&self) {
+    pub(crate) fn set_irregular(&self) {
         self.is_irregular.store(true, Ordering::Relaxed);
     }
 
     /// Takes note of bytes of the log file that were just written or read, and lets the system have
     /// pages that nobody is likely to want any more.
-    pub(super) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
+    pub(crate) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
         self.was_used.store(true, Ordering::Relaxed);
         if access == Access::Read {
             by.note_read();
@@ -166,7 +166,7 @@ impl SegmentFiles {
     }
 
     /// Whether readers are unlikely to miss its pages.
-    pub(super) fn is_cold(&self, now: TimestampMs) -> bool {
+    pub(crate) fn is_cold(&self, now: TimestampMs) -> bool {
         if self.was_used.swap(false, Ordering::Relaxed) {
             self.used_ms.store(now.0, Ordering::Relaxed);
         }
@@ -175,7 +175,7 @@ impl SegmentFiles {
     }
 
     /// Lets the system drop bytes of the log file from its cache.
-    pub(super) fn release_pages(&self, bytes: Range<u64>) {
+    pub(crate) fn release_pages(&self, bytes: Range<u64>) {
         if let Ok(log) = self.log() {
             // The system gives back whole folios, and one may reach over the start.
             log.release_pages(bytes.start.saturating_sub(FOLIO_BYTES_MAX)..bytes.end);
@@ -183,21 +183,21 @@ impl SegmentFiles {
     }
 
     /// Whether there is so much to spare on the disk, for what can be done without.
-    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
         self.shared.space.can_spare(bytes)
     }
 
     /// Whether so many blocks can be set aside on the disk.
-    pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
+    pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
         self.shared.space.can_set_aside(bytes)
     }
 
-    pub(super) fn has_ample_space(&self) -> bool {
+    pub(crate) fn has_ample_space(&self) -> bool {
         self.shared.space.is_ample()
     }
 
     /// The log file, for writing. It stays open.
-    pub(super) fn log_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn log_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.pinned() {
             return Ok(file);
         }
@@ -205,7 +205,7 @@ impl SegmentFiles {
         Ok(self.pin(file))
     }
 
-    pub(super) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
+    pub(crate) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
         let stage = self.shared.wal.get().map(|wal| Arc::clone(&wal.stage));
         let file = StagedFile::new(file, stage);
         *self.pinned.lock() = Some(Arc::clone(&file));
@@ -215,17 +215,17 @@ impl SegmentFiles {
     }
 
     /// Writes the batches that are queued for the log file.
-    pub(super) fn write_staged(&self) -> io::Result<()> {
+    pub(crate) fn write_staged(&self) -> io::Result<()> {
         self.pinned().map_or(Ok(()), |file| file.write_queued())
     }
 
     #[cfg(test)]
-    pub(super) fn is_pinned(&self) -> bool {
+    pub(crate) fn is_pinned(&self) -> bool {
         self.pinned().is_some()
     }
 
     /// Lets go of the log file.
-    pub(super) fn unpin(&self) {
+    pub(crate) fn unpin(&self) {
         *self.pinned.lock() = None;
     }
 
@@ -234,52 +234,52 @@ impl SegmentFiles {
     }
 
     /// An index file, for reading.
-    pub(super) fn index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.cached(kind, OpenMode::Write)
     }
 
     /// An index file, for writing; made if it is not there.
-    pub(super) fn index_for_writing(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn index_for_writing(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.cached(kind, OpenMode::CreateOrWrite)
     }
 
     /// An empty index file in place of the old one, which may have been deleted while it was open.
-    pub(super) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.shared.open_files.forget(self.id);
         self.cached(kind, OpenMode::CreateOrTruncate)
     }
 
-    pub(super) fn has_gap_index(&self) -> bool {
+    pub(crate) fn has_gap_index(&self) -> bool {
         self.has_gap_index.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_has_gap_index(&self, exists: bool) {
+    pub(crate) fn set_has_gap_index(&self, exists: bool) {
         self.has_gap_index.store(exists, Ordering::Relaxed);
     }
 
-    pub(super) fn is_txn_index_suspect(&self) -> bool {
+    pub(crate) fn is_txn_index_suspect(&self) -> bool {
         self.txn_index_suspect.load(Ordering::Relaxed)
     }
 
     /// Returns the previous value.
-    pub(super) fn set_txn_index_suspect(&self, is_suspect: bool) -> bool {
+    pub(crate) fn set_txn_index_suspect(&self, is_suspect: bool) -> bool {
         self.txn_index_suspect.swap(is_suspect, Ordering::Relaxed)
     }
 
     /// Whether nothing is left but what is open.
-    pub(super) fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Relaxed)
     }
 
     /// Closes everything.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.unpin();
         self.shared.open_files.forget(self.id);
     }
 
     /// Drops the handles if the log file was removed or replaced while it had no descriptor, so
     /// that the next use finds what has the name now.
-    pub(super) fn forget_if_lost(&self) {
+    pub(crate) fn forget_if_lost(&self) {
         let found = self.log().and_then(|file| file.has_name());
         if found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             self.close();
@@ -287,12 +287,12 @@ impl SegmentFiles {
     }
 
     /// Drops the cached handles, whose files may have been removed.
-    pub(super) fn forget_cached(&self) {
+    pub(crate) fn forget_cached(&self) {
         self.shared.open_files.forget(self.id);
     }
 
     /// Notes that the indexes contradict the log; they are rebuilt when there is time.
-    pub(super) fn distrust(&self, why: &str) {
+    pub(crate) fn distrust(&self, why: &str) {
         if !self.suspect.swap(true, Ordering::Relaxed) {
             let path = self.path(FileKind::Log);
             purlin_base::warn!(path = %path.display(), why, "an index is unusable; reading without it");
@@ -302,7 +302,7 @@ impl SegmentFiles {
     /// Removes the files, the log file first and by a step of its own, so that a crash leaves
     /// either a whole segment or one that is known to be gone. Reads under way go on with what they
     /// have, and the disk space is free when the last of them ends.
-    pub(super) fn remove(&self) -> io::Result<()> {
+    pub(crate) fn remove(&self) -> io::Result<()> {
         self.shared.open_files.forget(self.id);
         // If the file cannot be kept open, its space is freed at once.
         let _ = self.log_for_writing();

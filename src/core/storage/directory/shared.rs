@@ -2,24 +2,24 @@
 //!
 //! The caches and budgets live here, so that their bounds hold however many logs a node has.
 
-use super::discards::Discards;
-use super::durable::Durable;
-use super::epoch_starts::EpochStarts;
-use super::error::Error;
-use super::files::{OpenFiles, read_small};
 use super::job_memory::JobMemory;
 use super::layout::Layout;
-use super::page_window::PageWindow;
-use super::producers::KeyIndex;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
-use super::slots::Slots;
 use super::space::Space;
-use super::tail::TailBudget;
-use super::unreadable::ReadErrors;
 use super::wal::{Wal, WalBounds, WalStats};
+use crate::durability::discards::Discards;
+use crate::durability::epoch_starts::EpochStarts;
+use crate::durability::offsets::Durable;
+use crate::error::Error;
+use crate::file::access::{OpenFiles, read_small};
+use crate::file::slots::Slots;
+use crate::file::unreadable::ReadErrors;
 use crate::limits;
+use crate::state::page_window::PageWindow;
+use crate::state::producers::KeyIndex;
+use crate::state::tail::TailBudget;
 use purlin_base::env::buffers::Buffers;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -78,37 +78,37 @@ pub struct Integrity {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) scrubbed_bytes: AtomicU64,
+pub(crate) struct Counts {
+    pub(crate) scrubbed_bytes: AtomicU64,
     scrub_passes: AtomicU64,
-    pub(super) corrupt_ranges: AtomicU64,
-    pub(super) repaired_ranges: AtomicU64,
+    pub(crate) corrupt_ranges: AtomicU64,
+    pub(crate) repaired_ranges: AtomicU64,
 }
 
 /// What all logs of one data directory share: open files, caches, and the free disk space.
 #[derive(Debug)]
 pub struct Shared {
-    pub(super) open_files: OpenFiles,
-    pub(super) tails: TailBudget,
-    pub(super) pages: PageWindow<Weak<SegmentFiles>>,
-    pub(super) space: Space,
-    pub(super) removed: RemovedFiles,
+    pub(crate) open_files: OpenFiles,
+    pub(crate) tails: TailBudget,
+    pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
+    pub(crate) space: Space,
+    pub(crate) removed: RemovedFiles,
     /// For what is read from the disk.
-    pub(super) buffers: Arc<Buffers>,
+    pub(crate) buffers: Arc<Buffers>,
     /// The memory budget of read-ahead.
-    pub(super) ahead_bytes: Arc<Semaphore>,
+    pub(crate) ahead_bytes: Arc<Semaphore>,
     ahead_bytes_max: usize,
-    pub(super) job_memory: JobMemory,
+    pub(crate) job_memory: JobMemory,
     producers_max: AtomicU64,
     keys_max: AtomicUsize,
     key_index: Arc<KeyIndex>,
-    pub(super) durable: Slots<Durable>,
-    pub(super) epoch_starts: Arc<EpochStarts>,
-    pub(super) quarantine: Quarantine,
+    pub(crate) durable: Slots<Durable>,
+    pub(crate) epoch_starts: Arc<EpochStarts>,
+    pub(crate) quarantine: Quarantine,
     discards: Discards,
-    pub(super) counts: Counts,
-    pub(super) read_errors: Arc<ReadErrors>,
-    pub(super) wal: OnceLock<Arc<Wal>>,
+    pub(crate) counts: Counts,
+    pub(crate) read_errors: Arc<ReadErrors>,
+    pub(crate) wal: OnceLock<Arc<Wal>>,
     /// [`Layout::Basic`] unless it is set.
     layout: OnceLock<Layout>,
     segments: AtomicU64,
@@ -193,7 +193,7 @@ impl Shared {
         self.producers_max.store(count as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn producers_max(&self) -> usize {
+    pub(crate) fn producers_max(&self) -> usize {
         self.producers_max.load(Ordering::Relaxed) as usize
     }
 
@@ -202,7 +202,7 @@ impl Shared {
         self.keys_max.store(count, Ordering::Relaxed);
     }
 
-    pub(super) fn keys_max(&self) -> usize {
+    pub(crate) fn keys_max(&self) -> usize {
         self.keys_max.load(Ordering::Relaxed)
     }
 
@@ -262,14 +262,17 @@ impl Shared {
 
     /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
     pub fn has_durable_offsets(&self, topic_id: purlin_base::types::TopicId, dir: &Path) -> bool {
-        matches!(self.durable.get(super::durable::key_of(Some(topic_id), dir)), Ok(Some(_)))
+        matches!(
+            self.durable.get(crate::durability::offsets::key_of(Some(topic_id), dir)),
+            Ok(Some(_))
+        )
     }
 
     pub fn supports(&self, feature: Feature) -> bool {
         matches!(self.layout.get(), Some(Layout::Full(gate)) if gate.supports(feature))
     }
 
-    pub(super) fn has_full_layout(&self) -> bool {
+    pub(crate) fn has_full_layout(&self) -> bool {
         matches!(self.layout.get(), Some(Layout::Full(_)))
     }
 
@@ -302,7 +305,7 @@ impl Shared {
 
     /// Reads a small file that the log can do without. One that cannot be read is returned empty,
     /// which every format treats as corrupt.
-    pub(super) fn read_derived(
+    pub(crate) fn read_derived(
         &self,
         disk: &dyn Disk,
         path: &Path,
@@ -343,12 +346,12 @@ impl Shared {
         self.durable.sync_if_dirty()
     }
 
-    pub(super) fn note_flushed(&self, bytes: u64) {
+    pub(crate) fn note_flushed(&self, bytes: u64) {
         self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// A number that no other open segment has.
-    pub(super) fn next_segment_id(&self) -> u64 {
+    pub(crate) fn next_segment_id(&self) -> u64 {
         self.segments.fetch_add(1, Ordering::Relaxed)
     }
 }

@@ -4,7 +4,7 @@
 //! Free space is checked again after a number of bytes, and on every refusal, so appends go on by
 //! themselves once space is freed.
 
-use super::config::Origin;
+use crate::config::Origin;
 use crate::limits;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::spawn;
@@ -27,7 +27,7 @@ const UNUSED_DIVISOR: u64 = 8;
 
 /// The guard of one data directory.
 #[derive(Debug)]
-pub(super) struct Space {
+pub(crate) struct Space {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     reserve_bytes: u64,
@@ -43,7 +43,7 @@ pub(super) struct Space {
     rejected: AtomicBool,
 }
 
-impl super::Shared {
+impl crate::Shared {
     /// Whether an append was rejected for lack of space since the previous call.
     pub fn take_space_rejection(&self) -> bool {
         self.space.rejected.swap(false, Ordering::Relaxed)
@@ -68,7 +68,7 @@ impl super::Shared {
 }
 
 impl Space {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, reserve_bytes: u64) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, reserve_bytes: u64) -> Self {
         Self {
             disk,
             dir: dir.to_owned(),
@@ -82,7 +82,7 @@ impl Space {
     }
 
     /// Whether `bytes` may be appended; if not, says why.
-    pub(super) fn admit(&self, bytes: usize, origin: Origin) -> Result<(), String> {
+    pub(crate) fn admit(&self, bytes: usize, origin: Origin) -> Result<(), String> {
         if self.can_spare(bytes as u64) {
             return Ok(());
         }
@@ -116,7 +116,7 @@ impl Space {
     }
 
     /// The free bytes beyond the reserve; none if the disk does not say.
-    pub(super) fn usable_now(&self) -> u64 {
+    pub(crate) fn usable_now(&self) -> u64 {
         self.available_bytes().map_or(0, |bytes| bytes.saturating_sub(self.reserve_bytes))
     }
 
@@ -125,25 +125,25 @@ impl Space {
     }
 
     /// Whether the cleaner may write `bytes`. It frees space, so it may use half of the reserve.
-    pub(super) fn admits_cleaner(&self, bytes: u64) -> bool {
+    pub(crate) fn admits_cleaner(&self, bytes: u64) -> bool {
         self.can_spare(bytes)
             || self.available_bytes().is_none_or(|free| free >= self.reserve_bytes / 2 + bytes)
     }
 
     /// Takes bytes of what may be appended before the disk is asked again, if there are as many.
-    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
         let want = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.granted.fetch_sub(want, Ordering::Relaxed) >= want
     }
 
     /// Whether all that the write stage can hold would hardly matter to the disk.
-    pub(super) fn is_ample(&self) -> bool {
+    pub(crate) fn is_ample(&self) -> bool {
         self.usable_bytes.load(Ordering::Relaxed) >= UNRESERVED_SPACE_BYTES_MIN
     }
 
     /// Whether there is so much free space that `bytes` can be reserved. The space is then checked
     /// before the next append, because the disk counts them as used.
-    pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
+    pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
         // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);

@@ -3,11 +3,11 @@
 //! A batch is intact if its checksum is right and its base offset, which the checksum omits, agrees
 //! with its neighbours or the gap index. Everything between two intact batches is a [`Hole`].
 
-use super::epochs::{is_foreign, vouches};
 use super::gap_index::GapIndex;
-use super::placeholder::is_placeholder;
-use super::scan::Scanner;
+use crate::batch::placeholder::is_placeholder;
+use crate::batch::scan::Scanner;
 use crate::limits::SCAN_BUFFER_BYTES;
+use crate::state::epochs::{is_foreign, vouches};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::STORED_BATCH_BYTES_MAX;
 use purlin_base::protocol::records::BatchHeader;
@@ -15,15 +15,15 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
 
-pub(super) const HEADER_BYTES: u64 = BatchHeader::SIZE as u64;
+pub(crate) const HEADER_BYTES: u64 = BatchHeader::SIZE as u64;
 /// Position of the format version in a batch header.
-pub(super) const MAGIC_AT: usize = 16;
+pub(crate) const MAGIC_AT: usize = 16;
 /// A larger batch is verified in pieces, since many logs may be recovered at once.
 const BUFFERED_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// What is known about the offset at which a segment ends.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum End {
+pub(crate) enum End {
     /// The next segment begins here, so the last batch ends here.
     Sealed(Offset),
     /// The open log ends here.
@@ -38,7 +38,7 @@ pub(super) enum End {
 
 /// What is known about the gaps that compaction leaves in a log's offsets.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Jumps {
+pub(crate) enum Jumps {
     /// The log has none.
     Impossible,
     /// A flush syncs the gap index with the batches, and peers have what was acknowledged.
@@ -48,9 +48,9 @@ pub(super) enum Jumps {
 }
 
 impl End {
-    pub(super) const UNKNOWN: Self = Self::Unknown { flushed: None, jumps: Jumps::Possible };
+    pub(crate) const UNKNOWN: Self = Self::Unknown { flushed: None, jumps: Jumps::Possible };
 
-    pub(super) fn offset(self) -> Option<Offset> {
+    pub(crate) fn offset(self) -> Option<Offset> {
         match self {
             Self::Sealed(end) | Self::Active(end) => Some(end),
             Self::Unknown { .. } => None,
@@ -60,10 +60,10 @@ impl End {
 
 /// The bounds of one segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Extent {
-    pub(super) base: Offset,
-    pub(super) size: u64,
-    pub(super) end: End,
+pub(crate) struct Extent {
+    pub(crate) base: Offset,
+    pub(crate) size: u64,
+    pub(crate) end: End,
 }
 
 impl Extent {
@@ -75,28 +75,28 @@ impl Extent {
 
 /// Bytes that are no intact batch, and the offsets that they may have held.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hole {
+pub(crate) struct Hole {
     /// Empty where the file is too short, or the next segment is missing.
-    pub(super) bytes: Range<u64>,
+    pub(crate) bytes: Range<u64>,
     /// Empty for bytes after the last batch, unless the segment is known to reach further.
-    pub(super) offsets: Range<Offset>,
-    pub(super) has_placeholder: bool,
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) has_placeholder: bool,
 }
 
 impl Hole {
     /// For a reader's error message.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         format!("records are corrupt or missing; the next readable offset is {}", self.offsets.end)
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Item {
+pub(crate) enum Item {
     Batch { position: u64, header: BatchHeader },
     Hole(Hole),
 }
 
-pub(super) struct Walker<'a> {
+pub(crate) struct Walker<'a> {
     source: Scanner<'a>,
     extent: Extent,
     position: u64,
@@ -109,12 +109,12 @@ pub(super) struct Walker<'a> {
 }
 
 impl<'a> Walker<'a> {
-    pub(super) fn new(file: &'a dyn DiskFile, extent: Extent) -> Self {
+    pub(crate) fn new(file: &'a dyn DiskFile, extent: Extent) -> Self {
         Self::resume(file, extent, (0, extent.base))
     }
 
     /// Continues from an earlier walk's [`Self::cursor`].
-    pub(super) fn resume(file: &'a dyn DiskFile, extent: Extent, cursor: (u64, Offset)) -> Self {
+    pub(crate) fn resume(file: &'a dyn DiskFile, extent: Extent, cursor: (u64, Offset)) -> Self {
         let (position, next) = cursor;
         Self {
             source: Scanner::new(file, position, extent.size),
@@ -129,17 +129,17 @@ impl<'a> Walker<'a> {
 
     /// Also rejects batches of another epoch, which an older copy of the file may hold. A later
     /// batch with the right epoch shows that only the field is corrupt.
-    pub(super) fn in_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
+    pub(crate) fn in_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
         Self { epochs, ..self }
     }
 
     /// Also compares base offsets with the segment's gap index.
-    pub(super) fn checked(self, gaps: GapIndex) -> Self {
+    pub(crate) fn checked(self, gaps: GapIndex) -> Self {
         Self { gaps, ..self }
     }
 
     /// Starts at zero, or at a batch whose offset an index entry has confirmed.
-    pub(super) fn at(file: &'a dyn DiskFile, extent: Extent, position: u64) -> io::Result<Self> {
+    pub(crate) fn at(file: &'a dyn DiskFile, extent: Extent, position: u64) -> io::Result<Self> {
         let mut walker = Self::new(file, extent);
         if position > 0
             && let Some(header) = walker.header(position)?
@@ -150,11 +150,11 @@ impl<'a> Walker<'a> {
     }
 
     /// The position and the offset after the last item.
-    pub(super) fn cursor(&self) -> (u64, Offset) {
+    pub(crate) fn cursor(&self) -> (u64, Offset) {
         (self.position, self.next)
     }
 
-    pub(super) fn step(&mut self) -> io::Result<Option<Item>> {
+    pub(crate) fn step(&mut self) -> io::Result<Option<Item>> {
         let (position, from) = self.cursor();
         let mut has_placeholder = false;
         if position >= self.extent.size {
@@ -179,7 +179,7 @@ impl<'a> Walker<'a> {
     }
 
     /// The next intact batch and its position.
-    pub(super) fn next_batch(&mut self) -> io::Result<Option<(u64, BatchHeader)>> {
+    pub(crate) fn next_batch(&mut self) -> io::Result<Option<(u64, BatchHeader)>> {
         while let Some(item) = self.step()? {
             if let Item::Batch { position, header } = item {
                 return Ok(Some((position, header)));
@@ -189,7 +189,7 @@ impl<'a> Walker<'a> {
     }
 
     /// The first item that ends after `target`.
-    pub(super) fn seek(&mut self, target: Offset) -> io::Result<Option<Item>> {
+    pub(crate) fn seek(&mut self, target: Offset) -> io::Result<Option<Item>> {
         while let Some(item) = self.step()? {
             if self.next > target {
                 return Ok(Some(item));
@@ -199,7 +199,7 @@ impl<'a> Walker<'a> {
     }
 
     /// `count` bytes, or fewer where the segment ends.
-    pub(super) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
+    pub(crate) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         match self.extent.size.saturating_sub(position).min(count as u64) {
             0 => Ok(&[]),
             count => self.source.bytes(position, count as usize),
@@ -207,12 +207,12 @@ impl<'a> Walker<'a> {
     }
 
     /// Whether the hole begins with a batch that lacks only its row in the gap index.
-    pub(super) fn is_unindexed(&self, hole: &Hole) -> bool {
+    pub(crate) fn is_unindexed(&self, hole: &Hole) -> bool {
         self.unindexed == Some(hole.bytes.start)
     }
 
     /// Frees the memory that [`Self::bytes`] took.
-    pub(super) fn free_buffer(&mut self) {
+    pub(crate) fn free_buffer(&mut self) {
         self.source.free_buffer();
     }
 

@@ -2,9 +2,10 @@
 
 use super::{Entry, ProducerEntry, problem};
 use crate::error::Error;
-use crate::files::read_start;
-use crate::index::{Entry as _, PositionEntry, TimeEntry};
-use crate::{AbortedTransaction, limits, txn_index};
+use crate::file::access::read_start;
+use crate::file::index::{Entry as _, PositionEntry, TimeEntry};
+use crate::local::txn_index;
+use crate::{AbortedTransaction, limits};
 use bytes::Buf as _;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};

@@ -9,9 +9,11 @@ mod fixed;
 mod segment;
 mod text;
 
+use super::checkpoint;
+use super::directory::wal;
 use super::error::Error;
-use super::files::{FileKind, parse_name};
-use super::{checkpoint, epochs, wal};
+use super::file::access::{FileKind, parse_name};
+use super::state::epochs;
 use bytes::Bytes;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};

@@ -1,9 +1,9 @@
 //! Batches and records of a `.log` file.
 
 use super::{BatchEntry, Entry, RecordEntry, problem};
+use crate::batch::scan::is_zero_filled;
 use crate::error::Error;
 use crate::limits;
-use crate::scan::is_zero_filled;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::protocol::records::{

@@ -2,7 +2,7 @@
 
 use super::{Entry, problem};
 use crate::error::Error;
-use crate::files::read_start;
+use crate::file::access::read_start;
 use crate::limits;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::types::{LeaderEpoch, Offset};

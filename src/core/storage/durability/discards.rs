@@ -4,8 +4,8 @@
 //! One empty file stands for all of them, so that a start needs one sync. If the next start still
 //! finds it, every log counts.
 
-use super::error::{Error, unless_full};
-use super::files::replace_small;
+use crate::error::{Error, unless_full};
+use crate::file::access::replace_small;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ struct State {
 }
 
 impl Discards {
-    pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         Self { disk, path: data_dir.join(FILE), state: Mutex::default() }
     }
 
@@ -46,7 +46,7 @@ impl Discards {
     }
 
     /// Called before the bytes are removed. `None` if they may belong to any log.
-    pub(super) fn record(&self, log: Option<&str>) -> Result<(), Error> {
+    pub(crate) fn record(&self, log: Option<&str>) -> Result<(), Error> {
         let mut state = self.state();
         state.includes_all |= log.is_none();
         state.logs.extend(log.map(str::to_owned));

@@ -7,9 +7,9 @@
 //! - An entry is durable before its batch counts as flushed.
 //! - It is removed durably before its batch is truncated.
 
-use super::durable::{Key, get_key, put_key};
-use super::error::Error;
-use super::slots::{Row, Slots};
+use super::offsets::{Key, get_key, put_key};
+use crate::error::Error;
+use crate::file::slots::{Row, Slots};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::Mutex;
@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// One log's epochs, by the base offset of their first batch.
-pub(super) type Starts = BTreeMap<Offset, LeaderEpoch>;
+pub(crate) type Starts = BTreeMap<Offset, LeaderEpoch>;
 
 impl Row for LeaderEpoch {
     type Key = (Key, Offset);
@@ -38,31 +38,31 @@ impl Row for LeaderEpoch {
 }
 
 #[derive(Debug)]
-pub(super) struct EpochStarts {
+pub(crate) struct EpochStarts {
     slots: Slots<LeaderEpoch>,
     /// Whether the last sync failed.
     has_failed: Mutex<bool>,
 }
 
 impl EpochStarts {
-    pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         Self { slots: Slots::new(disk, data_dir), has_failed: Mutex::new(false) }
     }
 
-    pub(super) fn of(&self, log: Option<Key>) -> Result<Starts, Error> {
+    pub(crate) fn of(&self, log: Option<Key>) -> Result<Starts, Error> {
         let Some(log) = log else { return Ok(Starts::new()) };
         let entries = self.slots.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
         Ok(entries.into_iter().map(|((_, start), epoch)| (start, epoch)).collect_tree())
     }
 
     /// Opens the file, so that no append needs a descriptor for it.
-    pub(super) fn prepare(&self) -> Result<(), Error> {
+    pub(crate) fn prepare(&self) -> Result<(), Error> {
         self.slots.open()
     }
 
     /// Adds an epoch, unless it is the newest. Drops those that the checkpoint has, below
     /// `saved_upto`, except for the one that now ends. Returns whether that needs a sync.
-    pub(super) fn record(
+    pub(crate) fn record(
         &self,
         log: Key,
         (epoch, start): (LeaderEpoch, Offset),
@@ -80,7 +80,7 @@ impl EpochStarts {
     }
 
     /// Durably removes the epochs that begin at `end` or later.
-    pub(super) fn withdraw(&self, log: Option<Key>, end: Offset) -> Result<(), Error> {
+    pub(crate) fn withdraw(&self, log: Option<Key>, end: Offset) -> Result<(), Error> {
         let later = self.of(log)?.split_off(&end);
         let Some(log) = log.filter(|_| !later.is_empty()) else { return Ok(()) };
         for start in later.into_keys().rev() {
@@ -90,7 +90,7 @@ impl EpochStarts {
     }
 
     /// Makes all changes so far durable. Callers take turns, because only one would see an error.
-    pub(super) fn sync(&self) -> Result<(), Error> {
+    pub(crate) fn sync(&self) -> Result<(), Error> {
         let mut has_failed = self.has_failed.lock();
         if *has_failed {
             // The kernel has marked the unwritten pages as clean.
@@ -102,7 +102,7 @@ impl EpochStarts {
     }
 
     /// Durably removes the other logs' epochs, which would contradict the next replica of that name.
-    pub(super) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
+    pub(crate) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
         self.slots.retain(|(log, _)| keep(log))?;
         self.sync()
     }

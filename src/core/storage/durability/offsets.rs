@@ -5,38 +5,38 @@
 //! before a truncation or deletion, so it never promises records that were removed on purpose.
 //! A missing or corrupt entry only costs evidence.
 
-use super::slots::Row;
+use crate::file::slots::Row;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::path::Path;
 
-pub(super) type Key = (TopicId, PartitionIndex);
+pub(crate) type Key = (TopicId, PartitionIndex);
 
 /// The key of the log in `dir`, if it belongs to a topic.
-pub(super) fn key_of(topic_id: Option<TopicId>, dir: &Path) -> Option<Key> {
+pub(crate) fn key_of(topic_id: Option<TopicId>, dir: &Path) -> Option<Key> {
     Some((topic_id?, TopicPartition::parse(dir.file_name()?.to_str()?)?.partition))
 }
 
 /// One log's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Durable {
-    pub(super) start: Offset,
+pub(crate) struct Durable {
+    pub(crate) start: Offset,
     /// Base offset of the segment that holds `start`.
-    pub(super) first_base: Offset,
-    pub(super) flushed: Offset,
+    pub(crate) first_base: Offset,
+    pub(crate) flushed: Offset,
     /// Leader epoch of the record before `flushed`.
-    pub(super) last_epoch: LeaderEpoch,
+    pub(crate) last_epoch: LeaderEpoch,
     /// Below this, the leader epoch checkpoint with the checksum `epochs_crc` is right.
-    pub(super) recovery_point: Offset,
-    pub(super) epochs_crc: u32,
+    pub(crate) recovery_point: Offset,
+    pub(crate) epochs_crc: u32,
 }
 
-pub(super) fn put_key((topic, partition): Key, out: &mut &mut [u8]) {
+pub(crate) fn put_key((topic, partition): Key, out: &mut &mut [u8]) {
     out.put_slice(&topic.0);
     out.put_i32_le(partition.0);
 }
 
-pub(super) fn get_key(bytes: &mut &[u8]) -> Key {
+pub(crate) fn get_key(bytes: &mut &[u8]) -> Key {
     (TopicId(bytes.get_u128().to_be_bytes()), PartitionIndex(bytes.get_i32_le()))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The cache is bounded, because a node can have more segments than file descriptors.
 
-use super::error::Error;
+use crate::error::Error;
 use crate::limits;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The kinds of files that are named by an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum FileKind {
+pub(crate) enum FileKind {
     /// Record batches.
     Log,
     /// Offset to position.
@@ -32,10 +32,10 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
-    pub(super) const ALL: [Self; 6] =
+    pub(crate) const ALL: [Self; 6] =
         [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::GapIndex, Self::Snapshot];
 
-    pub(super) fn suffix(self) -> &'static str {
+    pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Log => ".log",
             Self::Index => ".index",
@@ -48,12 +48,12 @@ impl FileKind {
 }
 
 /// Where the file of a kind and an offset lies: the offset in twenty digits, and the suffix.
-pub(super) fn path_of(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
+pub(crate) fn path_of(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
     dir.join(format!("{:020}{}", base.0, kind.suffix()))
 }
 
 /// The reverse of [`path_of`]; nothing for any other name.
-pub(super) fn parse_name(name: &str) -> Option<(Offset, FileKind)> {
+pub(crate) fn parse_name(name: &str) -> Option<(Offset, FileKind)> {
     let (digits, _) = name.split_once('.')?;
     if digits.len() != 20 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -73,7 +73,7 @@ struct Opened {
 }
 
 /// Open files of segments that are not written to: the least recently used is closed first.
-pub(super) struct OpenFiles {
+pub(crate) struct OpenFiles {
     opened: Mutex<Opened>,
     count_max: usize,
 }
@@ -85,12 +85,12 @@ impl fmt::Debug for OpenFiles {
 }
 
 impl OpenFiles {
-    pub(super) fn new(count_max: usize) -> Self {
+    pub(crate) fn new(count_max: usize) -> Self {
         Self { opened: Mutex::default(), count_max: count_max.max(1) }
     }
 
     /// The file, opened now or earlier.
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         key: Key,
         open: impl FnOnce() -> io::Result<Arc<dyn DiskFile>>,
@@ -104,7 +104,7 @@ impl OpenFiles {
     }
 
     /// The file, if it is open.
-    pub(super) fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
+    pub(crate) fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
         let mut opened = self.opened.lock();
         opened.uses += 1;
         let now = opened.uses;
@@ -137,12 +137,12 @@ impl OpenFiles {
     }
 
     #[cfg(test)]
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.opened.lock().files.len()
     }
 
     /// Closes all files of a segment.
-    pub(super) fn forget(&self, segment: u64) {
+    pub(crate) fn forget(&self, segment: u64) {
         let mut opened = self.opened.lock();
         let mut closed = Vec::new();
         for kind in FileKind::ALL {
@@ -174,7 +174,7 @@ pub fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Error
 }
 
 /// The first `length` bytes, or fewer where the file ends.
-pub(super) fn read_start(file: &dyn DiskFile, length: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_start(file: &dyn DiskFile, length: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
     let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
@@ -182,7 +182,7 @@ pub(super) fn read_start(file: &dyn DiskFile, length: u64) -> io::Result<Vec<u8>
 }
 
 /// Copies bytes to a position of `to`, and returns their count: fewer if `from` is too short.
-pub(super) fn copy_range(
+pub(crate) fn copy_range(
     from: &dyn DiskFile,
     bytes: Range<u64>,
     to: &dyn DiskFile,
@@ -220,12 +220,12 @@ pub fn replace_small(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<(
 }
 
 /// Removes a file that may be gone already.
-pub(super) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     unless_missing(disk.remove_file(path)).map_err(Error::io(path))
 }
 
 /// The default in place of the error for a missing file or directory.
-pub(super) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         other => other,

@@ -1,4 +1,4 @@
 //! A list for the logs of one group commit, which needs no allocation while the group is small.
 
 /// One value for each log of a group commit.
-pub(super) type Group<T> = smallvec::SmallVec<T, 8>;
+pub(crate) type Group<T> = smallvec::SmallVec<T, 8>;

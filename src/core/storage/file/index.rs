@@ -16,7 +16,7 @@ use std::io;
 use std::ops::Range;
 
 /// An entry of a fixed size.
-pub(super) trait Entry: Copy {
+pub(crate) trait Entry: Copy {
     /// Bytes on disk.
     const SIZE: usize;
     /// Reads the entry at the start of `bytes`, which has at least [`Self::SIZE`].
@@ -27,20 +27,20 @@ pub(super) trait Entry: Copy {
 
 /// An entry of the offset index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PositionEntry {
+pub(crate) struct PositionEntry {
     /// Last offset of the batch.
-    pub(super) offset: Offset,
+    pub(crate) offset: Offset,
     /// Where the batch begins in the log file.
-    pub(super) position: u64,
+    pub(crate) position: u64,
 }
 
 /// An entry of the time index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TimeEntry {
+pub(crate) struct TimeEntry {
     /// No record up to the batch has a larger one.
-    pub(super) timestamp: TimestampMs,
+    pub(crate) timestamp: TimestampMs,
     /// Last offset of the batch that has it.
-    pub(super) offset: Offset,
+    pub(crate) offset: Offset,
 }
 
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
@@ -89,7 +89,7 @@ impl Entry for TimeEntry {
 const BLOCK_ENTRIES: u64 = 256;
 
 /// The last of `count` entries in `file` for which `fits` holds, where `fits` holds for a prefix.
-pub(super) fn last_where<E: Entry>(
+pub(crate) fn last_where<E: Entry>(
     file: &dyn DiskFile,
     base: Offset,
     count: u64,
@@ -100,7 +100,7 @@ pub(super) fn last_where<E: Entry>(
 
 /// As [`last_where`], among the entries with these numbers, which may reach beyond the file's end.
 /// Returns the entry's number too.
-pub(super) fn last_within<E: Entry>(
+pub(crate) fn last_within<E: Entry>(
     file: &dyn DiskFile,
     base: Offset,
     numbers: Range<u64>,
@@ -127,7 +127,7 @@ pub(super) fn last_within<E: Entry>(
 }
 
 /// All entries of a file's bytes. A rest that is no whole entry is left out.
-pub(super) fn decode_all<E: Entry>(bytes: &[u8], base: Offset) -> Vec<E> {
+pub(crate) fn decode_all<E: Entry>(bytes: &[u8], base: Offset) -> Vec<E> {
     bytes.chunks_exact(E::SIZE).map(|entry| E::decode(entry, base)).collect()
 }
 

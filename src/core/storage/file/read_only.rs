@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 
 /// The reading half of [`DiskFile`].
-pub(super) trait View: Send + Sync + fmt::Debug {
+pub(crate) trait View: Send + Sync + fmt::Debug {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
     fn len(&self) -> io::Result<u64>;
     /// The underlying file, if it could be opened.
@@ -18,7 +18,7 @@ pub(super) trait View: Send + Sync + fmt::Debug {
 
 /// A view as a file that refuses changes.
 #[derive(Debug)]
-pub(super) struct ReadOnly<T>(pub(super) T);
+pub(crate) struct ReadOnly<T>(pub(crate) T);
 
 fn refused() -> io::Result<()> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())

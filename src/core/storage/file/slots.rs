@@ -2,9 +2,9 @@
 //!
 //! A slot with a wrong checksum is free, so corruption only removes entries.
 
-use super::error::Error;
-use super::files;
+use super::access;
 use super::group::Group;
+use crate::error::Error;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
 const RUN_GAP_BYTES: usize = 4096;
 
 /// An entry. With its key it fits into [`CHECKED_BYTES`].
-pub(super) trait Row: Copy + Debug + PartialEq {
+pub(crate) trait Row: Copy + Debug + PartialEq {
     type Key: Copy + Debug + Ord;
     const FILE: &str;
 
@@ -44,7 +44,7 @@ fn decode<R: Row>(bytes: &[u8; ENTRY_BYTES]) -> Option<(R::Key, R)> {
 
 /// The file of one data directory, read on first use.
 #[derive(Debug)]
-pub(super) struct Slots<R: Row> {
+pub(crate) struct Slots<R: Row> {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     table: Mutex<Table<R>>,
@@ -73,7 +73,7 @@ impl<R: Row> Table<R> {
 }
 
 impl<R: Row> Slots<R> {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         let table = Table {
             is_loaded: false,
             is_unreadable: false,
@@ -106,7 +106,7 @@ impl<R: Row> Slots<R> {
 
     /// `None` if the file is unreadable.
     fn read(&self) -> Result<Option<Vec<u8>>, Error> {
-        let read = || files::read_small(&*self.disk, &self.dir.join(R::FILE));
+        let read = || access::read_small(&*self.disk, &self.dir.join(R::FILE));
         match read().or_else(|_| read()) {
             Err(error) if !error.is_shortage() => {
                 purlin_base::error!(%error, "continuing without this file; check the disk");
@@ -116,7 +116,7 @@ impl<R: Row> Slots<R> {
         }
     }
 
-    pub(super) fn entries(
+    pub(crate) fn entries(
         &self,
         keys: impl RangeBounds<R::Key>,
     ) -> Result<Vec<(R::Key, R)>, Error> {
@@ -127,13 +127,13 @@ impl<R: Row> Slots<R> {
         |source| Error::Io { path: self.dir.join(R::FILE), source }
     }
 
-    pub(super) fn get(&self, key: Option<R::Key>) -> Result<Option<R>, Error> {
+    pub(crate) fn get(&self, key: Option<R::Key>) -> Result<Option<R>, Error> {
         let Some(key) = key else { return Ok(None) };
         Ok(self.table()?.entries.get(&key).map(|(_, entry)| *entry))
     }
 
     /// Replaces an entry by the result of `change`. Returns whether that changed it.
-    pub(super) fn update(
+    pub(crate) fn update(
         &self,
         key: R::Key,
         change: impl FnOnce(Option<R>) -> Option<R>,
@@ -163,7 +163,7 @@ impl<R: Row> Slots<R> {
 
     /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
     /// Returns their number.
-    pub(super) fn update_all(
+    pub(crate) fn update_all(
         &self,
         updates: impl ExactSizeIterator<Item = (R::Key, impl FnOnce(R) -> R)>,
     ) -> Result<usize, Error> {
@@ -193,7 +193,7 @@ impl<R: Row> Slots<R> {
         }
         if table.is_unreadable {
             // If it became readable again, its promises would be out of date.
-            files::replace_small(&*self.disk, &self.dir.join(R::FILE), &[])?;
+            access::replace_small(&*self.disk, &self.dir.join(R::FILE), &[])?;
             table.is_unreadable = false;
         }
         let file = self.disk.open(&self.dir.join(R::FILE), OpenMode::CreateOrWrite)?;
@@ -201,19 +201,19 @@ impl<R: Row> Slots<R> {
         Ok(Arc::clone(table.file.insert(file)))
     }
 
-    pub(super) fn open(&self) -> Result<(), Error> {
+    pub(crate) fn open(&self) -> Result<(), Error> {
         self.file(&mut *self.table()?).map(drop).map_err(self.io())
     }
 
     /// Writes all entries again.
-    pub(super) fn rewrite(&self) -> Result<(), Error> {
+    pub(crate) fn rewrite(&self) -> Result<(), Error> {
         let mut table = self.table()?;
         table.is_dirty = true;
         let file = self.file(&mut table).map_err(self.io())?;
         file.write_all_at(&table.image, 0).map_err(self.io())
     }
 
-    pub(super) fn sync(&self) -> Result<(), Error> {
+    pub(crate) fn sync(&self) -> Result<(), Error> {
         let file = {
             let mut table = self.table()?;
             table.is_dirty = false;
@@ -222,12 +222,12 @@ impl<R: Row> Slots<R> {
         file.map_or(Ok(()), |file| file.sync_data().map_err(self.io()))
     }
 
-    pub(super) fn sync_if_dirty(&self) -> Result<(), Error> {
+    pub(crate) fn sync_if_dirty(&self) -> Result<(), Error> {
         let is_dirty = self.table()?.is_dirty;
         if is_dirty { self.sync() } else { Ok(()) }
     }
 
-    pub(super) fn retain(&self, keep: impl Fn(R::Key) -> bool) -> Result<(), Error> {
+    pub(crate) fn retain(&self, keep: impl Fn(R::Key) -> bool) -> Result<(), Error> {
         let keys: Vec<R::Key> = self.table()?.entries.keys().copied().collect();
         for key in keys.into_iter().filter(|key| !keep(*key)) {
             self.update(key, |_| None)?;

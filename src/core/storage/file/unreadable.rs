@@ -5,8 +5,8 @@
 //!
 //! Invariant: the error may be temporary, so an unreadable range never gets a placeholder.
 
-use super::error::is_shortage;
 use super::read_only::{ReadOnly, View};
+use crate::error::is_shortage;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
@@ -25,10 +25,10 @@ const READ_ERROR_LOGS_MAX: usize = 1024;
 
 /// The directories in which a read has failed since the node started.
 #[derive(Debug, Default)]
-pub(super) struct ReadErrors(Mutex<BTreeSet<String>>);
+pub(crate) struct ReadErrors(Mutex<BTreeSet<String>>);
 
 impl ReadErrors {
-    pub(super) fn note(&self, file: &Path, error: &io::Error) {
+    pub(crate) fn note(&self, file: &Path, error: &io::Error) {
         let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
         let mut dirs = self.0.lock();
         if dirs.len() < READ_ERROR_LOGS_MAX && dirs.insert(dir.into_owned()) {
@@ -36,14 +36,14 @@ impl ReadErrors {
         }
     }
 
-    pub(super) fn dirs(&self) -> Vec<String> {
+    pub(crate) fn dirs(&self) -> Vec<String> {
         self.0.lock().iter().cloned().collect()
     }
 }
 
 /// The ranges of one file that could not be read.
 #[derive(Debug)]
-pub(super) struct BadBlocks {
+pub(crate) struct BadBlocks {
     path: PathBuf,
     errors: Arc<ReadErrors>,
     ranges: Mutex<Vec<Range<u64>>>,
@@ -52,17 +52,17 @@ pub(super) struct BadBlocks {
 }
 
 impl BadBlocks {
-    pub(super) fn new(path: PathBuf, errors: Arc<ReadErrors>) -> Arc<Self> {
+    pub(crate) fn new(path: PathBuf, errors: Arc<ReadErrors>) -> Arc<Self> {
         Arc::new(Self { path, errors, ranges: Mutex::default(), has_news: AtomicBool::new(false) })
     }
 
     /// A read-only view of `file` that records its bad blocks here.
-    pub(super) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    pub(crate) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         Arc::new(ReadOnly(Tolerant { file: Some(file), bad: Arc::clone(self) }))
     }
 
     /// As [`Self::around`]. If the device failed the open, every block is bad.
-    pub(super) fn around_opened(
+    pub(crate) fn around_opened(
         self: &Arc<Self>,
         opened: io::Result<Arc<dyn DiskFile>>,
     ) -> io::Result<Arc<dyn DiskFile>> {
@@ -74,34 +74,34 @@ impl BadBlocks {
         }
     }
 
-    pub(super) fn ranges(&self) -> Vec<Range<u64>> {
+    pub(crate) fn ranges(&self) -> Vec<Range<u64>> {
         self.ranges.lock().clone()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.ranges.lock().is_empty()
     }
 
-    pub(super) fn overlaps(&self, bytes: &Range<u64>) -> bool {
+    pub(crate) fn overlaps(&self, bytes: &Range<u64>) -> bool {
         self.ranges.lock().iter().any(|bad| bad.start < bytes.end && bytes.start < bad.end)
     }
 
     /// Fails if a block was unreadable, for callers that must not act without it.
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         self.ranges.lock().first().map_or(Ok(()), |bad| {
             Err(io::Error::other(format!("bytes {} to {} cannot be read", bad.start, bad.end)))
         })
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.has_news.load(Ordering::Relaxed)
     }
 
-    pub(super) fn take_news(&self) -> bool {
+    pub(crate) fn take_news(&self) -> bool {
         self.has_news.swap(false, Ordering::Relaxed)
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.ranges.lock().clear();
     }
 

@@ -4,7 +4,7 @@
 //! the request would need a second one.
 
 use super::flusher::{FlushTarget, Flusher};
-use super::group::Group;
+use crate::file::group::Group;
 use purlin_base::env::wakeups;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
 }
 
 /// Takes the request if this thread is in a batch.
-pub(super) fn hold(
+pub(crate) fn hold(
     flusher: &Flusher,
     target: &Arc<dyn FlushTarget>,
     bytes: u64,

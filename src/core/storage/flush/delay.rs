@@ -12,7 +12,7 @@ const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
 const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 
 #[derive(Debug, Default)]
-pub(super) struct FlushDelay {
+pub(crate) struct FlushDelay {
     micros: AtomicU64,
     /// These describe the present group of flushes.
     has_timed_out: AtomicBool,
@@ -21,17 +21,17 @@ pub(super) struct FlushDelay {
 }
 
 impl FlushDelay {
-    pub(super) fn note_wait(&self, has_timed_out: bool) {
+    pub(crate) fn note_wait(&self, has_timed_out: bool) {
         self.has_timed_out.store(has_timed_out, Relaxed);
     }
 
-    pub(super) fn note_leader(&self, was_last: bool) {
+    pub(crate) fn note_leader(&self, was_last: bool) {
         self.has_leader.store(true, Relaxed);
         self.was_last.fetch_or(was_last, Relaxed);
     }
 
     /// Adjusts the delay once for all flushes that shared a sync.
-    pub(super) fn end_group(&self) {
+    pub(crate) fn end_group(&self) {
         let micros = self.micros.load(Relaxed);
         let notes = [&self.has_leader, &self.has_timed_out, &self.was_last];
         let micros = match notes.map(|flag| flag.swap(false, Relaxed)) {
@@ -42,7 +42,7 @@ impl FlushDelay {
         self.micros.store(micros, Relaxed);
     }
 
-    pub(super) fn get(&self) -> Option<Duration> {
+    pub(crate) fn get(&self) -> Option<Duration> {
         let micros = self.micros.load(Relaxed);
         FLUSH_DELAY_MICROS.contains(&micros).then(|| Duration::from_micros(micros))
     }

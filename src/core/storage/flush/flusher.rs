@@ -4,12 +4,11 @@
 //! with one sync, and leaves the rest to other threads. It never waits for a log's lock, whose
 //! holder may be stuck in a write. [Streams](super::streams) have threads of their own.
 
-use super::flush::{DurableUpdate, FlushJob};
-use super::flush_batch;
-use super::flush_delay::FlushDelay;
-use super::group::Group;
+use super::delay::FlushDelay;
 use super::pipelining::Pipelining;
 use super::streams::{Logged, Next, StreamQueue, Turn};
+use super::{DurableUpdate, FlushJob, batching};
+use crate::file::group::Group;
 use purlin_base::env::batch_waker::BatchWaker;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::{Condvar, Mutex, MutexGuard};
@@ -25,9 +24,9 @@ use std::{fmt, io};
 
 /// A log that can be flushed, with its lock inside.
 pub trait FlushTarget: Send + Sync {
-    /// Takes the lock; [`super::Log::start_flush`].
+    /// Takes the lock; [`crate::Log::start_flush`].
     fn start_flush(&self) -> Option<FlushJob>;
-    /// Takes the lock; [`super::Log::finish_flush`], and wakes who waits.
+    /// Takes the lock; [`crate::Log::finish_flush`], and wakes who waits.
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>);
 
     /// As [`Self::start_flush`], without waiting, for a flush that the write-ahead log can take.
@@ -204,7 +203,7 @@ impl Flusher {
     }
 
     /// Makes all logs change between the write-ahead log and their segments, four times a second.
-    pub(super) fn alternate_routes(&self) {
+    pub(crate) fn alternate_routes(&self) {
         self.0.0.queue.lock().streams.alternate();
     }
 
@@ -235,7 +234,7 @@ impl Flusher {
     /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
     /// needs followers too, may be delayed to share a sync.
     pub fn schedule(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
-        if !flush_batch::hold(self, &target, bytes, can_wait) {
+        if !batching::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
         }
     }
@@ -245,7 +244,7 @@ impl Flusher {
         self.0.0.delay.note_leader(was_last);
     }
 
-    pub(super) fn enqueue<'a>(
+    pub(crate) fn enqueue<'a>(
         &self,
         targets: impl Iterator<Item = (&'a Target, u64)>,
         can_wait: bool,
@@ -280,7 +279,7 @@ impl Flusher {
         }
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 

@@ -10,15 +10,21 @@
 //! - One flush per log at a time.
 //! - A failed sync fails its log for good.
 
-pub use super::flusher::{FlushTarget, Flusher};
+pub(crate) mod batching;
+pub(crate) mod delay;
+pub(crate) mod flusher;
+pub(crate) mod pipelining;
+pub(crate) mod streams;
 
-use super::durable::{Durable, Key};
-use super::epoch_starts::EpochStarts;
+pub use super::flush::flusher::{FlushTarget, Flusher};
+
+use super::directory::shared::Shared;
+use super::directory::wal::{Entry, Member};
+use super::durability::barrier::Seat;
+use super::durability::epoch_starts::EpochStarts;
+use super::durability::offsets::{Durable, Key};
 use super::error::Error;
-use super::moves::MoveWatch;
-use super::shared::Shared;
-use super::streams::barrier::Seat;
-use super::wal::{Entry, Member};
+use super::state::moves::MoveWatch;
 use purlin_base::env::disk::{Disk, DiskFile};
 use purlin_base::types::Offset;
 use std::io;

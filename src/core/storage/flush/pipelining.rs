@@ -15,7 +15,7 @@ use std::time::Duration;
 const PIPELINED_BATCHES_MAX: u32 = 5;
 
 #[derive(Debug)]
-pub(super) struct Pipelining<T> {
+pub(crate) struct Pipelining<T> {
     /// The batches that a sync waits for, beside its first.
     wanted: u32,
     /// Since the last sync began: the batches, and when the first came.
@@ -33,24 +33,24 @@ impl<T> Default for Pipelining<T> {
 
 impl<T: Copy + Add<Duration, Output = T>> Pipelining<T> {
     /// Takes a request for the flush of `logs` logs, with `bytes` in all.
-    pub(super) fn note_request(&mut self, logs: usize, bytes: u64, now: T) {
+    pub(crate) fn note_request(&mut self, logs: usize, bytes: u64, now: T) {
         self.is_mixed |= logs > 1 || !STREAM_FLUSH_BYTES.contains(&bytes);
         self.arrived = self.arrived.saturating_add(1);
         self.since.get_or_insert(now);
     }
 
     /// Until when the next sync waits. `None` if it starts at once.
-    pub(super) fn due(&self) -> Option<T> {
+    pub(crate) fn due(&self) -> Option<T> {
         let waits = !self.is_mixed && self.arrived <= self.wanted;
         self.since.filter(|_| waits).map(|since| since + PIPELINED_WAIT)
     }
 
-    pub(super) fn start_sync(&mut self) {
+    pub(crate) fn start_sync(&mut self) {
         let wanted = self.wanted.min(self.arrived.saturating_sub(1));
         *self = Self { wanted, ..Self::default() };
     }
 
-    pub(super) fn end_sync(&mut self) {
+    pub(crate) fn end_sync(&mut self) {
         self.wanted = match self.arrived > 0 && !self.is_mixed {
             true => (self.wanted + 1).min(PIPELINED_BATCHES_MAX - 1),
             false => self.wanted.saturating_sub(1),

@@ -1,16 +1,16 @@
 //! The ranges that this replica cannot serve, until they are repaired, and the marks that keep
 //! one history on all replicas (decision 050).
 
-use super::config::Origin;
-use super::core::Log;
-use super::dir::LogDir;
-use super::error::{AppendError, Error};
-use super::files;
-use super::ledger::{CorruptRange, CorruptionKind, Ledger};
-use super::placeholder::filler;
-use super::quarantine::Reason;
-use super::segments::Segments;
-use super::walk::Item;
+use crate::batch::placeholder::filler;
+use crate::config::Origin;
+use crate::directory::log_dir::LogDir;
+use crate::directory::quarantine::Reason;
+use crate::directory::walk::Item;
+use crate::error::{AppendError, Error};
+use crate::file::access;
+use crate::local::log::Log;
+use crate::segments::ledger::{CorruptRange, CorruptionKind, Ledger};
+use crate::segments::list::Segments;
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
@@ -173,7 +173,7 @@ impl Log {
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_corrupt(self.segments.start());
         let path = self.dir.join(COPY_AFRESH);
-        files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
+        access::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         marked
     }
 
@@ -188,7 +188,7 @@ impl LogDir {
     /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
     /// more than it needs to.
     pub fn forget_fresh_copy(&self) {
-        if let Err(error) = files::unless_missing(self.disk.remove_file(&self.join(COPY_AFRESH))) {
+        if let Err(error) = access::unless_missing(self.disk.remove_file(&self.join(COPY_AFRESH))) {
             purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
         }
     }

@@ -3,16 +3,16 @@
 //! A lookup checks only the entry that it uses, and cannot tell whether a time entry is the largest
 //! so far. Missing entries are no fault: they only make a lookup slower.
 
-use super::error::is_shortage;
-use super::files::FileKind;
-use super::index::{Entry, PositionEntry, TimeEntry, decode_all};
-use super::segment_files::SegmentFiles;
-use super::walk::{End, Extent, Item};
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{End, Extent, Item};
+use crate::error::is_shortage;
+use crate::file::access::FileKind;
+use crate::file::index::{Entry, PositionEntry, TimeEntry, decode_all};
 use purlin_base::types::{Offset, TimestampMs};
 use std::collections::VecDeque;
 use std::io;
 
-pub(super) struct IndexCheck {
+pub(crate) struct IndexCheck {
     /// The entries that no batch has matched yet.
     positions: VecDeque<PositionEntry>,
     times: VecDeque<TimeEntry>,
@@ -32,7 +32,7 @@ fn read<E: Entry>(files: &SegmentFiles, kind: FileKind, size: u64) -> io::Result
 }
 
 impl IndexCheck {
-    pub(super) fn load(files: &SegmentFiles, extent: Extent) -> Self {
+    pub(crate) fn load(files: &SegmentFiles, extent: Extent) -> Self {
         let positions = read(files, FileKind::Index, extent.size);
         let times = read(files, FileKind::TimeIndex, extent.size);
         let mut errors = positions.as_ref().err().into_iter().chain(times.as_ref().err());
@@ -48,7 +48,7 @@ impl IndexCheck {
         }
     }
 
-    pub(super) fn observe(&mut self, item: &Item) {
+    pub(crate) fn observe(&mut self, item: &Item) {
         let Item::Batch { position, header } = item else {
             self.has_holes = true;
             return;
@@ -68,7 +68,7 @@ impl IndexCheck {
     }
 
     /// Whether an entry matched no batch. The repair of a hole rebuilds both indexes anyway.
-    pub(super) fn is_wrong(&self) -> bool {
+    pub(crate) fn is_wrong(&self) -> bool {
         let offsets = self.positions.iter().map(|entry| entry.offset);
         let mut offsets = offsets.chain(self.times.iter().map(|entry| entry.offset));
         !self.has_holes && (self.is_unreadable || offsets.any(|offset| offset < self.end))

@@ -1,21 +1,21 @@
 //! Verifying and repairing a log that no node has open.
 
-use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
-use super::config::LogConfig;
-use super::core::Log;
-use super::durable::{Durable, Key, key_of};
-use super::error::Error;
-use super::files::{FileKind, copy_range, parse_name, path_of};
-use super::gap_index::GapIndex;
-use super::hints::{OpenHints, Redundancy};
-use super::ledger::{CorruptRange, CorruptionKind, Ledger};
-use super::listing::{Listing, is_set_aside};
-use super::read_only::ReadOnly;
-use super::recovery_scan::{Action, Evidence, RecoveryScan};
-use super::shared::Shared;
-use super::unreadable::BadBlocks;
-use super::wal::{self, Contents, Overlay, WalBounds};
-use super::walk::{Extent, Jumps};
+use crate::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
+use crate::config::LogConfig;
+use crate::directory::gap_index::GapIndex;
+use crate::directory::listing::{Listing, is_set_aside};
+use crate::directory::shared::Shared;
+use crate::directory::wal::{self, Contents, Overlay, WalBounds};
+use crate::directory::walk::{Extent, Jumps};
+use crate::durability::offsets::{Durable, Key, key_of};
+use crate::error::Error;
+use crate::file::access::{FileKind, copy_range, parse_name, path_of};
+use crate::file::read_only::ReadOnly;
+use crate::file::unreadable::BadBlocks;
+use crate::local::log::Log;
+use crate::recovery::hints::{OpenHints, Redundancy};
+use crate::recovery::plan::{Action, Evidence, RecoveryScan};
+use crate::segments::ledger::{CorruptRange, CorruptionKind, Ledger};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
@@ -249,7 +249,7 @@ fn inspect(
     let overlay =
         overlay.map(|one| (one.path.clone(), Arc::new(ReadOnly(one)) as Arc<dyn DiskFile>));
     let mut unreadable = Vec::new();
-    let recorded_start = super::open::recorded_start(hints, durable);
+    let recorded_start = crate::recovery::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
     let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
     let mut scan = RecoveryScan::starting_at(first);
@@ -300,7 +300,7 @@ impl Inspection {
 }
 
 impl Log {
-    pub(super) fn scrub_all(&mut self) -> Result<(), Error> {
+    pub(crate) fn scrub_all(&mut self) -> Result<(), Error> {
         let mut next = Some(self.segments.start());
         while let Some(offset) = next {
             let mut job = self.start_scrub(offset);
@@ -312,7 +312,7 @@ impl Log {
     }
 
     /// Verifies every segment, and gives up all corrupt ranges: readers skip them from now on.
-    pub(super) fn accept_losses(&mut self) -> Result<(), Error> {
+    pub(crate) fn accept_losses(&mut self) -> Result<(), Error> {
         self.scrub_all()?;
         for hole in self.corrupt_ranges().holes().collect::<Vec<_>>() {
             self.skip_hole(hole.from, true)?;

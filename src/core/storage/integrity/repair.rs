@@ -4,18 +4,18 @@
 //! over the original. A crash leaves either version. Only the bytes that were appended during the
 //! copy are copied under the log's lock.
 
-use super::core::Log;
-use super::durable::Durable;
-use super::editor::Editor;
-use super::error::Error;
-use super::files::{FileKind, copy_range};
-use super::gap_index;
-use super::moves::MoveWatch;
-use super::placeholder::filler;
-use super::quarantine::Reason;
-use super::segment::{Indexed, Segment};
-use super::segment_files::SegmentFiles;
-use super::walk::{End, Extent, Hole, Item, Walker};
+use crate::batch::placeholder::filler;
+use crate::directory::gap_index;
+use crate::directory::quarantine::Reason;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{End, Extent, Hole, Item, Walker};
+use crate::durability::offsets::Durable;
+use crate::error::Error;
+use crate::file::access::{FileKind, copy_range};
+use crate::local::log::Log;
+use crate::segments::editor::Editor;
+use crate::segments::segment::{Indexed, Segment};
+use crate::state::moves::MoveWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -238,7 +238,7 @@ impl Log {
     }
 
     /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
-    pub(super) fn skip_hole(&mut self, offset: Offset, is_loss: bool) -> Result<(), Error> {
+    pub(crate) fn skip_hole(&mut self, offset: Offset, is_loss: bool) -> Result<(), Error> {
         let mut job = self.start_repair(offset)?;
         let lost = job.wanted.clone();
         job.add(&[])?;
@@ -255,7 +255,7 @@ impl Log {
     }
 
     /// Writes a segment back from its open handle, after its file was deleted or replaced.
-    pub(super) fn restore_unlinked(&mut self, segment_index: usize) -> Result<(), Error> {
+    pub(crate) fn restore_unlinked(&mut self, segment_index: usize) -> Result<(), Error> {
         let base = self.segments[segment_index].base();
         purlin_base::error!(dir = %self.dir.display(), %base, "an open segment was deleted or replaced; restoring it");
         let nothing = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };

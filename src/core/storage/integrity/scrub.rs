@@ -3,23 +3,23 @@
 //! A scrub finds corruption in records that nobody reads, while a peer may still have a good copy.
 //! It reads without the log's lock, so its result counts only if the segment is unchanged.
 
-use super::core::Log;
-use super::editor::Editor;
-use super::error::Error;
-use super::files::FileKind;
-use super::gap_index::{self, GapIndex, Gaps};
 use super::index_check::IndexCheck;
-use super::ledger::Ledger;
-use super::moves::MoveWatch;
-use super::placeholder::placeholder;
-use super::quarantine::Reason;
-use super::scan::is_zero_filled;
-use super::segment::Segment;
-use super::segment_files::SegmentFiles;
-use super::segments::Segments;
-use super::txn_index;
-use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
+use crate::batch::placeholder::placeholder;
+use crate::batch::scan::is_zero_filled;
+use crate::directory::gap_index::{self, GapIndex, Gaps};
+use crate::directory::quarantine::Reason;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
+use crate::error::Error;
+use crate::file::access::FileKind;
 use crate::limits::SCAN_BUFFER_BYTES;
+use crate::local::log::Log;
+use crate::local::txn_index;
+use crate::segments::editor::Editor;
+use crate::segments::ledger::Ledger;
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::moves::MoveWatch;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -280,7 +280,7 @@ impl Log {
 
 impl Editor<'_> {
     /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its placeholder.
-    pub(super) fn isolate(
+    pub(crate) fn isolate(
         &mut self,
         base: Offset,
         hole: &Hole,
@@ -330,7 +330,7 @@ impl Editor<'_> {
     }
 
     /// Removes bytes that follow the last batch of a complete segment.
-    pub(super) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
+    pub(crate) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
         let segment_index = self.segments.index_of(base);
         let segment = &self.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
@@ -349,7 +349,7 @@ impl Editor<'_> {
 
 impl Segments {
     /// The first batch or hole of the segment at `segment_index` that ends after `offset`.
-    pub(super) fn item_at(
+    pub(crate) fn item_at(
         &self,
         segment_index: usize,
         offset: Offset,
@@ -377,7 +377,7 @@ impl Segments {
     }
 
     /// Whether a hole in the segment at `segment_index` is ready for its repair.
-    pub(super) fn is_isolated(&self, segment_index: usize, hole: &Hole) -> bool {
+    pub(crate) fn is_isolated(&self, segment_index: usize, hole: &Hole) -> bool {
         hole.has_placeholder || self[segment_index].files.bad_blocks.overlaps(&hole.bytes)
     }
 }

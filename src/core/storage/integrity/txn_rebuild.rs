@@ -3,15 +3,15 @@
 //! The job replays from the nearest producer snapshot with producer state of its own, so the log's
 //! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
 
-use super::config::AbortedTransaction;
-use super::core::Log;
-use super::error::Error;
-use super::files::{FileKind, path_of};
-use super::moves::MoveWatch;
-use super::producers::{self, Producers};
-use super::segment_files::SegmentFiles;
-use super::txn_index;
-use super::walk::{Extent, Item, Walker};
+use crate::config::AbortedTransaction;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{Extent, Item, Walker};
+use crate::error::Error;
+use crate::file::access::{FileKind, path_of};
+use crate::local::log::Log;
+use crate::local::txn_index;
+use crate::state::moves::MoveWatch;
+use crate::state::producers::{self, Producers};
 use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::sync::Arc;

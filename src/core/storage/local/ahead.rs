@@ -5,9 +5,9 @@
 //! - A data directory's pieces share one budget, and each reserves its memory before it is read.
 //! - A piece is given out only to a read that would have found the same.
 
-use super::core::Log;
-use super::moves::MoveWatch;
+use super::log::Log;
 use super::read::ReadPlan;
+use crate::state::moves::MoveWatch;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::Offset;

@@ -5,19 +5,21 @@
 //! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
 //! call on the way is made with [`spawn::in_place`].
 
-use super::config::{Appended, LogConfig, Origin};
-use super::core::Log;
-use super::dir::LogDir;
-use super::durable::Key;
-use super::error::{AppendError, Error, is_descriptor_shortage, is_full};
-use super::files::FileKind;
-use super::page_window::{Access, whole_steps};
-use super::producers::{self, KeyError, Keys};
-use super::segment::Segment;
-use super::segments::Segments;
-use super::unsynced::Unsynced;
-use super::validate::{self, Checked, Incoming};
-use super::{gap_index, records, txn_index};
+use super::log::Log;
+use super::txn_index;
+use crate::batch::records;
+use crate::batch::validate::{self, Checked, Incoming};
+use crate::config::{Appended, LogConfig, Origin};
+use crate::directory::gap_index;
+use crate::directory::log_dir::LogDir;
+use crate::durability::offsets::Key;
+use crate::error::{AppendError, Error, is_descriptor_shortage, is_full};
+use crate::file::access::FileKind;
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::page_window::{Access, whole_steps};
+use crate::state::producers::{self, KeyError, Keys};
+use crate::state::unsynced::Unsynced;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::spawn;
@@ -295,7 +297,7 @@ impl Log {
     }
 
     /// Seals the segment that is written to, and begins the next at `base`.
-    pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
+    pub(crate) fn roll(&mut self, base: Offset) -> io::Result<()> {
         let segment_index = self.segments.len();
         self.dir
             .require_order(self.segments.check_order_at(segment_index, base))
@@ -348,7 +350,7 @@ impl Log {
 
     /// Leaves nothing queued that could overwrite the records of the directory's next log. What the
     /// write-ahead log holds may stay: it is synced before that log opens.
-    pub(super) fn leave_stage(&self) {
+    pub(crate) fn leave_stage(&self) {
         let file = self.segments.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
             file.discard_from(self.member.as_ref().map_or(0, |member| member.logged_end()));
@@ -360,8 +362,8 @@ impl Log {
     }
 }
 
-pub(super) fn aborted(completed: &producers::Completed) -> super::config::AbortedTransaction {
-    super::config::AbortedTransaction {
+pub(crate) fn aborted(completed: &producers::Completed) -> crate::config::AbortedTransaction {
+    crate::config::AbortedTransaction {
         first_offset: completed.first_offset,
         producer_id: completed.producer_id,
         last_offset: completed.last_offset,

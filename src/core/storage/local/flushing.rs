@@ -1,11 +1,11 @@
 //! A log's side of a flush: what the job has to sync, whether the write-ahead log can take it,
 //! and what `durable-offsets` records afterwards.
 
-use super::core::Log;
-use super::durable::Durable;
-use super::error::{Error, is_postponed};
-use super::flush::{DurableUpdate, FlushJob, LoggedFlush, SmallFlush};
-use super::wal::{Entry, EntryLocation, Wal};
+use super::log::Log;
+use crate::directory::wal::{Entry, EntryLocation, Wal};
+use crate::durability::offsets::Durable;
+use crate::error::{Error, is_postponed};
+use crate::flush::{DurableUpdate, FlushJob, LoggedFlush, SmallFlush};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -159,7 +159,7 @@ impl Log {
     }
 
     /// Makes everything durable in the log's own files, and blocks until it is.
-    pub(super) fn flush_now(&mut self) -> Result<(), Error> {
+    pub(crate) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
         if self.can_flush()
             && (self.is_logged() || self.needs_flush())
@@ -172,7 +172,7 @@ impl Log {
     }
 
     /// The write-ahead log, if this log may use it.
-    pub(super) fn wal(&self) -> Option<&Arc<Wal>> {
+    pub(crate) fn wal(&self) -> Option<&Arc<Wal>> {
         let is_enabled = self.member.is_some() && self.dir.has_full_layout();
         self.dir.shared.wal.get().filter(|_| is_enabled)
     }
@@ -236,14 +236,14 @@ impl Log {
     }
 
     /// Records the flushed offset.
-    pub(super) fn record_flushed(&self) {
+    pub(crate) fn record_flushed(&self) {
         if let Some(update) = self.durable_update(false) {
             update.write();
         }
     }
 
     /// Withdraws the promise for offsets below `start`, before they are deleted.
-    pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
+    pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
         let first_base = self.segments[self.segments.index_of(start)].base();
         self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
     }

@@ -3,9 +3,11 @@
 //! Invariant: the recovery point covers only batches that are durable, along with all that is
 //! derived from them.
 
-use super::core::Log;
-use super::error::Error;
-use super::{epochs, files, resume};
+use super::log::Log;
+use super::resume;
+use crate::error::Error;
+use crate::file::access;
+use crate::state::epochs;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::Offset;
 use std::io;
@@ -36,7 +38,7 @@ impl CheckpointJob {
             purlin_base::debug!(%error, dir = %self.dir.display(), "no recovery checkpoint was written");
         }
         let Some((text, _)) = &self.epochs else { return Ok(()) };
-        files::replace_small(&*self.disk, &self.dir.join(epochs::FILE), text.as_bytes())
+        access::replace_small(&*self.disk, &self.dir.join(epochs::FILE), text.as_bytes())
     }
 }
 
@@ -129,7 +131,7 @@ impl Log {
     fn write_epochs(&mut self) -> Result<(), Error> {
         let path = self.dir.join(epochs::FILE);
         let text = self.epochs.encode();
-        files::replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
+        access::replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
         self.checkpoints.note_epochs(text.as_bytes());
         self.epochs.saved(self.epochs.version());
         Ok(())

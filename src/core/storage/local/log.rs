@@ -2,23 +2,23 @@
 //!
 //! The log has no lock of its own, because its owner locks it along with the partition's state.
 
-use super::ages::Ages;
-use super::checkpoints::Checkpoints;
-use super::compact::progress::Progress;
-use super::config::{ActiveProducer, LogConfig};
-use super::dir::LogDir;
-use super::editor::{Editor, Replaced};
-use super::epochs::Epochs;
-use super::error::Error;
-use super::ledger::Ledger;
-use super::moves::Moves;
-use super::page_window::Readers;
-use super::producers::Producers;
-use super::segments::Segments;
-use super::tail::Tail;
 use super::txn_index::TxnBasis;
-use super::unsynced::Unsynced;
-use super::wal::Member;
+use crate::config::{ActiveProducer, LogConfig};
+use crate::directory::log_dir::LogDir;
+use crate::directory::wal::Member;
+use crate::error::Error;
+use crate::segments::editor::{Editor, Replaced};
+use crate::segments::ledger::Ledger;
+use crate::segments::list::Segments;
+use crate::state::ages::Ages;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::compaction::Progress;
+use crate::state::epochs::Epochs;
+use crate::state::moves::Moves;
+use crate::state::page_window::Readers;
+use crate::state::producers::Producers;
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::sync::Arc;
@@ -26,31 +26,31 @@ use std::sync::Arc;
 /// One partition's log.
 #[derive(Debug)]
 pub struct Log {
-    pub(super) dir: LogDir,
-    pub(super) config: LogConfig,
+    pub(crate) dir: LogDir,
+    pub(crate) config: LogConfig,
     /// `None` without a write-ahead log.
-    pub(super) member: Option<Arc<Member>>,
+    pub(crate) member: Option<Arc<Member>>,
 
     // What appends and flushes change.
-    pub(super) segments: Segments,
-    pub(super) epochs: Epochs,
-    pub(super) producers: Producers,
-    pub(super) tail: Arc<Tail>,
+    pub(crate) segments: Segments,
+    pub(crate) epochs: Epochs,
+    pub(crate) producers: Producers,
+    pub(crate) tail: Arc<Tail>,
     /// Tracks the readers of the segment files, so that their pages stay cached.
-    pub(super) readers: Arc<Readers>,
-    pub(super) unsynced: Unsynced,
+    pub(crate) readers: Arc<Readers>,
+    pub(crate) unsynced: Unsynced,
 
     // What only faults, recovery and background work change.
-    pub(super) moves: Moves,
-    pub(super) corruption: Ledger,
-    pub(super) checkpoints: Checkpoints,
-    pub(super) txn_basis: TxnBasis,
-    pub(super) compacted: Progress,
+    pub(crate) moves: Moves,
+    pub(crate) corruption: Ledger,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) txn_basis: TxnBasis,
+    pub(crate) compacted: Progress,
     /// Old segments that compaction has replaced, while their files may still be there.
-    pub(super) replaced: Option<Replaced>,
-    pub(super) ages: Ages,
+    pub(crate) replaced: Option<Replaced>,
+    pub(crate) ages: Ages,
     /// Where recovery found other epochs than those that were flushed.
-    pub(super) departs_at: Option<Offset>,
+    pub(crate) departs_at: Option<Offset>,
 }
 
 impl Drop for Log {
@@ -146,7 +146,7 @@ impl Log {
     }
 
     /// The epochs for `Walker::in_epochs`. A sole replica has no other history, and keeps all.
-    pub(super) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
+    pub(crate) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
         if self.dir.has_peers { self.epochs_with_records() } else { Vec::new() }
     }
 
@@ -211,7 +211,7 @@ impl Log {
         self.dir.failure()
     }
 
-    pub(super) fn editor(&mut self) -> Editor<'_> {
+    pub(crate) fn editor(&mut self) -> Editor<'_> {
         let Self { dir, segments, corruption, replaced, unsynced, tail, moves, member, .. } = self;
         let checkpoints = &mut self.checkpoints;
         Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }

@@ -2,15 +2,15 @@
 //!
 //! The time index only chooses where a search begins. The result comes from verified batches.
 
-use super::config::TimestampedOffset;
-use super::core::Log;
-use super::error::Error;
-use super::gap_index::GapIndex;
-use super::ledger::Ledger;
-use super::records;
-use super::segment::Segment;
-use super::segments::Segments;
-use super::walk::{Item, Walker};
+use super::log::Log;
+use crate::batch::records;
+use crate::config::TimestampedOffset;
+use crate::directory::gap_index::GapIndex;
+use crate::directory::walk::{Item, Walker};
+use crate::error::Error;
+use crate::segments::ledger::Ledger;
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
 use std::cmp::Reverse;

@@ -9,23 +9,23 @@ pub use locate::Cursors;
 pub use outgoing::{Outgoing, Part};
 pub use stream::{RecordStream, yield_for};
 
-use super::column::find_written;
-use super::config::AbortedTransaction;
-use super::core::Log;
-use super::epochs::{epoch_of, is_foreign, vouches};
-use super::error::Error;
-use super::files::FileKind;
-use super::gap_index::GapIndex;
-use super::index::PositionEntry;
-use super::job_memory::{FREE_BYTES_MAX, JobMemory, MemoryTaken, Queueing};
-use super::moves::MoveWatch;
-use super::page_window::{Access, Readers};
-use super::placeholder::is_placeholder;
-use super::segment_files::SegmentFiles;
-use super::segments::Segments;
-use super::tail::Batches;
+use super::log::Log;
 use super::txn_index;
-use super::walk::{Extent, Item, Walker};
+use crate::batch::placeholder::is_placeholder;
+use crate::config::AbortedTransaction;
+use crate::directory::gap_index::GapIndex;
+use crate::directory::job_memory::{FREE_BYTES_MAX, JobMemory, MemoryTaken, Queueing};
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::walk::{Extent, Item, Walker};
+use crate::error::Error;
+use crate::file::access::FileKind;
+use crate::file::index::PositionEntry;
+use crate::segments::column::find_written;
+use crate::segments::list::Segments;
+use crate::state::epochs::{epoch_of, is_foreign, vouches};
+use crate::state::moves::MoveWatch;
+use crate::state::page_window::{Access, Readers};
+use crate::state::tail::Batches;
 use bytes::Bytes;
 use purlin_base::env::buffers::Buffers;
 use purlin_base::env::disk::DiskFile;
@@ -93,12 +93,12 @@ impl BatchLimit {
 pub struct ReadPlan {
     source: Source,
     from: Offset,
-    pub(super) upto: Offset,
-    pub(super) bytes_max: usize,
-    pub(super) at_least_one: bool,
+    pub(crate) upto: Offset,
+    pub(crate) bytes_max: usize,
+    pub(crate) at_least_one: bool,
     limit: Option<Arc<BatchLimit>>,
     readers: Arc<Readers>,
-    pub(super) moves: MoveWatch,
+    pub(crate) moves: MoveWatch,
     buffers: Arc<Buffers>,
     has_peers: bool,
 }

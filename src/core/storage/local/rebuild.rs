@@ -2,21 +2,21 @@
 //! producer snapshot.
 
 use super::append::aborted;
-use super::checkpoints::Resume;
-use super::config::AbortedTransaction;
-use super::core::Log;
-use super::dir::LogDir;
-use super::error::Error;
-use super::files::{FileKind, path_of};
-use super::placeholder::is_filler;
-use super::producers::{self, Producers};
-use super::records;
-use super::segment::Segment;
-use super::segments::Segments;
-use super::tail::Tail;
+use super::log::Log;
 use super::txn_index::TxnBasis;
-use super::unsynced::Unsynced;
-use super::walk::{Item, Walker};
+use crate::batch::placeholder::is_filler;
+use crate::batch::records;
+use crate::config::AbortedTransaction;
+use crate::directory::log_dir::LogDir;
+use crate::directory::walk::{Item, Walker};
+use crate::error::Error;
+use crate::file::access::{FileKind, path_of};
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::checkpoints::Resume;
+use crate::state::producers::{self, Producers};
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
 use purlin_base::env::disk::OpenMode;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, ProducerId, TimestampMs};
@@ -28,18 +28,18 @@ use std::sync::atomic::Ordering;
 const PRODUCER_WINDOW_SCAN_BYTES: u64 = 1024 * 1024;
 
 /// The state that a log derives from its batches: producers, and the transaction indexes.
-pub(super) struct Derived<'a> {
-    pub(super) dir: &'a LogDir,
-    pub(super) segments: &'a mut Segments,
-    pub(super) producers: &'a mut Producers,
-    pub(super) txn_basis: &'a mut TxnBasis,
-    pub(super) unsynced: &'a mut Unsynced,
+pub(crate) struct Derived<'a> {
+    pub(crate) dir: &'a LogDir,
+    pub(crate) segments: &'a mut Segments,
+    pub(crate) producers: &'a mut Producers,
+    pub(crate) txn_basis: &'a mut TxnBasis,
+    pub(crate) unsynced: &'a mut Unsynced,
     tail: &'a Tail,
     is_compacted: bool,
 }
 
 impl Log {
-    pub(super) fn derived(&mut self) -> Derived<'_> {
+    pub(crate) fn derived(&mut self) -> Derived<'_> {
         let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
         let is_compacted = config.compact;
         Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
@@ -49,7 +49,7 @@ impl Log {
 impl Derived<'_> {
     /// Writes the producers as they are at the log's end, even if there are none: that spares
     /// the next open from looking for some.
-    pub(super) fn write_snapshot(&mut self) -> Result<(), Error> {
+    pub(crate) fn write_snapshot(&mut self) -> Result<(), Error> {
         if self.producers.is_undecided() {
             // The next start has to meet the corrupt range again.
             return Ok(());
@@ -66,14 +66,14 @@ impl Derived<'_> {
     }
 
     /// Makes the producers what they were at the log end. Snapshots beyond go.
-    pub(super) fn rebuild_producers(&mut self) -> Result<(), Error> {
+    pub(crate) fn rebuild_producers(&mut self) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > self.segments.end())?;
         self.replay(None)
     }
 
     /// Rebuilds producer state from the batches, and the transaction indexes from the given segment
     /// on. No snapshot may be newer than `from`, where that segment begins.
-    pub(super) fn rebuild_producers_and_aborted(
+    pub(crate) fn rebuild_producers_and_aborted(
         &mut self,
         from: Offset,
         segment_index: usize,
@@ -89,7 +89,7 @@ impl Derived<'_> {
     }
 
     /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `segment_index`.
-    pub(super) fn resume_producers_and_aborted(
+    pub(crate) fn resume_producers_and_aborted(
         &mut self,
         segment_index: usize,
         resume: Resume,
@@ -264,7 +264,7 @@ fn idempotent_before(
 
 impl Producers {
     /// Applies the stored batch at `position`. Returns the transaction that it aborts.
-    pub(super) fn replay(
+    pub(crate) fn replay(
         &mut self,
         walker: &mut Walker<'_>,
         position: u64,

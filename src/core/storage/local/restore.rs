@@ -1,9 +1,9 @@
 //! Appending the batches of a backup or a mirror at their original offsets.
 
-use super::config::Origin;
-use super::core::Log;
-use super::error::AppendError;
-use super::validate::invalid;
+use super::log::Log;
+use crate::batch::validate::invalid;
+use crate::config::Origin;
+use crate::error::AppendError;
 use crate::limits;
 use bytes::{Bytes, BytesMut};
 use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};

@@ -4,17 +4,17 @@
 //! The file is a hint, overwritten in place and never synced. It counts only if its offset is known
 //! to be durable, and the batch before it, the indexes and the aborted transactions still match.
 
-use super::checkpoints::Resume;
-use super::config::AbortedTransaction;
-use super::core::Log;
-use super::dir::LogDir;
-use super::error::Error;
-use super::index::TimeEntry;
-use super::producers::{Producers, Stored};
-use super::scan::{Scanner, Step};
-use super::segment::Segment;
+use super::log::Log;
 use super::txn_index;
+use crate::batch::scan::{Scanner, Step};
+use crate::config::AbortedTransaction;
+use crate::directory::log_dir::LogDir;
+use crate::error::Error;
+use crate::file::index::TimeEntry;
 use crate::limits::SMALL_FILE_BYTES_MAX;
+use crate::segments::segment::Segment;
+use crate::state::checkpoints::Resume;
+use crate::state::producers::{Producers, Stored};
 use purlin_base::binary::{self, FIXINT};
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::mutant::Mutant;
@@ -67,7 +67,7 @@ fn decode(bytes: &[u8]) -> Option<Content> {
     (is_intact && body.first() == Some(&VERSION)).then(|| binary::decode(body, FIXINT).ok())?
 }
 
-pub(super) fn write(disk: &dyn Disk, dir: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write(disk: &dyn Disk, dir: &Path, bytes: &[u8]) -> io::Result<()> {
     disk.open(&dir.join(FILE), OpenMode::CreateOrWrite)?.write_all_at(bytes, 0)
 }
 
@@ -84,7 +84,7 @@ fn aborted_before(
 
 impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
-    pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn next_resume(&mut self) -> Option<Vec<u8>> {
         // The file holds every idempotency key, and should cost less than the records that it covers.
         let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
         let interval = self.wal()?.bounds.resume_interval_bytes.max(key_bytes);
@@ -116,7 +116,7 @@ impl Log {
 }
 
 /// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`.
-pub(super) fn read(
+pub(crate) fn read(
     dir: &LogDir,
     segment: &Segment,
     recovery_point: Offset,

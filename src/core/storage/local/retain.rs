@@ -2,14 +2,14 @@
 //!
 //! Segments go oldest first, each removal durable before the next, so a crash never leaves a hole.
 
-use super::ages::Ages;
-use super::config::LogConfig;
-use super::core::Log;
-use super::editor::Editor;
-use super::error::Error;
-use super::ledger::Ledger;
-use super::segment::Segment;
-use super::segments::{Removed, Segments, remove_segment};
+use super::log::Log;
+use crate::config::LogConfig;
+use crate::error::Error;
+use crate::segments::editor::Editor;
+use crate::segments::ledger::Ledger;
+use crate::segments::list::{Removed, Segments, remove_segment};
+use crate::segments::segment::Segment;
+use crate::state::ages::Ages;
 use purlin_base::env::clock::Clock;
 use purlin_base::protocol::records::TimestampKind;
 use purlin_base::types::pauses::PartitionPauses;
@@ -231,7 +231,7 @@ impl Segments {
     }
 
     /// Rebuilds the indexes that were found corrupt.
-    pub(super) fn repair_indexes(&mut self, config: &LogConfig) -> Result<(), Error> {
+    pub(crate) fn repair_indexes(&mut self, config: &LogConfig) -> Result<(), Error> {
         let interval = u64::from(config.index_interval_bytes);
         for segment in self.iter_mut() {
             if segment.files.suspect.load(Ordering::Relaxed) {

@@ -4,16 +4,16 @@
 //! segments go newest first, each removal durable before the next; then the file that remains is
 //! truncated and synced. Nothing is ever appended over bytes whose truncation is not durable.
 
-use super::core::Log;
-use super::error::Error;
-use super::files::{FileKind, path_of, replace_small};
-use super::ledger::Ledger;
-use super::producers::{self, Producers};
-use super::quarantine::Reason;
-use super::segment::Segment;
-use super::segments::Segments;
+use super::log::Log;
 use super::txn_index;
-use super::walk::Item;
+use crate::directory::quarantine::Reason;
+use crate::directory::walk::Item;
+use crate::error::Error;
+use crate::file::access::{FileKind, path_of, replace_small};
+use crate::segments::ledger::Ledger;
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::producers::{self, Producers};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::io;

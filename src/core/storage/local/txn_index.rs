@@ -9,14 +9,14 @@
 //! `txnindex-checksums` carries it over a restart, in a row of base offset, segment size and CRC.
 //! An index without a matching row is rebuilt, so a row for no size records that a rebuild is owed.
 
-use super::checkpoint::{encode_rows, parse_rows};
-use super::config::AbortedTransaction;
-use super::error::{Error, is_shortage};
-use super::files::{FileKind, read_start, replace_small};
 use super::rebuild::Derived;
-use super::segment::Segment;
-use super::segment_files::SegmentFiles;
-use super::segments::Segments;
+use crate::checkpoint::{encode_rows, parse_rows};
+use crate::config::AbortedTransaction;
+use crate::directory::segment_files::SegmentFiles;
+use crate::error::{Error, is_shortage};
+use crate::file::access::{FileKind, read_start, replace_small};
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
 use bytes::Buf as _;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::types::mutant::Mutant;
@@ -25,14 +25,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-pub(super) const CHECKSUMS_FILE: &str = "txnindex-checksums";
+pub(crate) const CHECKSUMS_FILE: &str = "txnindex-checksums";
 /// No segment has this size.
-pub(super) const OWED: u64 = u64::MAX;
+pub(crate) const OWED: u64 = u64::MAX;
 
 /// Bytes of an entry.
-pub(super) const ENTRY_BYTES: usize = 34;
+pub(crate) const ENTRY_BYTES: usize = 34;
 
-pub(super) fn encode(entry: &AbortedTransaction) -> [u8; ENTRY_BYTES] {
+pub(crate) fn encode(entry: &AbortedTransaction) -> [u8; ENTRY_BYTES] {
     let mut bytes = [0; ENTRY_BYTES];
     bytes[2..10].copy_from_slice(&entry.producer_id.0.to_be_bytes());
     bytes[10..18].copy_from_slice(&entry.first_offset.0.to_be_bytes());
@@ -42,7 +42,7 @@ pub(super) fn encode(entry: &AbortedTransaction) -> [u8; ENTRY_BYTES] {
 }
 
 /// The fields of a whole entry, unchecked.
-pub(super) fn decode(row: &[u8]) -> AbortedTransaction {
+pub(crate) fn decode(row: &[u8]) -> AbortedTransaction {
     let mut fields = &row[2..];
     let producer_id = ProducerId(fields.get_i64());
     let [first_offset, last_offset, last_stable_offset] =
@@ -51,7 +51,7 @@ pub(super) fn decode(row: &[u8]) -> AbortedTransaction {
 }
 
 /// Reads a file's bytes. `None` when they cannot be an index of a segment that begins at `base`.
-pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransaction>> {
+pub(crate) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransaction>> {
     let (rows, rest) = bytes.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {
         return None;
@@ -78,7 +78,7 @@ fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
 }
 
 /// The entries in a segment's file, unchecked; `None` when they are malformed or unreadable.
-pub(super) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+pub(crate) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
     if !segment.has_txn_index {
         return Ok(Some(Vec::new()));
     }
@@ -89,7 +89,7 @@ pub(super) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransact
 }
 
 /// The entries of an open segment. `None` if they fail their check: a rebuild is then owed.
-pub(super) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+pub(crate) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
     if Mutant::TxnIndexTrusted.is_active() {
         return stored(segment);
     }
@@ -106,7 +106,7 @@ pub(super) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransa
 
 /// Adds an entry. Gives the file, which has to be synced: unlike the others, this index cannot be
 /// checked against the batch it points at.
-pub(super) fn append(
+pub(crate) fn append(
     segment: &mut Segment,
     entry: &AbortedTransaction,
 ) -> io::Result<Arc<dyn DiskFile>> {
@@ -117,7 +117,7 @@ pub(super) fn append(
 }
 
 /// Replaces all entries. Gives the file, which has to be synced.
-pub(super) fn replace(
+pub(crate) fn replace(
     segment: &mut Segment,
     entries: &[AbortedTransaction],
 ) -> io::Result<Arc<dyn DiskFile>> {
@@ -133,12 +133,12 @@ pub(super) fn replace(
     Ok(file)
 }
 
-pub(super) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
+pub(crate) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
     entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry)))
 }
 
 /// Size and checksum by base offset; `None` when the file is malformed.
-pub(super) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
+pub(crate) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
     let parse = |row: &str| {
         let mut fields = row.split(' ');
         let base = Offset(fields.next()?.parse().ok()?);
@@ -149,7 +149,7 @@ pub(super) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32
 
 /// What a log's producer state and transaction indexes were derived from.
 #[derive(Debug, Default)]
-pub(super) struct TxnBasis {
+pub(crate) struct TxnBasis {
     /// Checksum of the checksums' file on disk, if there is one.
     checksums_crc: Option<u32>,
     /// The lowest offset from which producer state was rebuilt from the segments. It only falls.
@@ -157,35 +157,35 @@ pub(super) struct TxnBasis {
 }
 
 impl TxnBasis {
-    pub(super) fn has_checksums(&self) -> bool {
+    pub(crate) fn has_checksums(&self) -> bool {
         self.checksums_crc.is_some()
     }
 
-    pub(super) fn note_replay(&mut self, from: Offset) {
+    pub(crate) fn note_replay(&mut self, from: Offset) {
         self.replayed_from = Some(self.replayed_from.map_or(from, |lowest| lowest.min(from)));
     }
 
     /// Whether the producer state depends on batches that were read below `end`.
-    pub(super) fn was_replayed_below(&self, end: Offset) -> bool {
+    pub(crate) fn was_replayed_below(&self, end: Offset) -> bool {
         self.replayed_from.is_some_and(|from| from < end)
     }
 
     /// Notes what a start found in the checksums' file, if there is one.
-    pub(super) fn note_checksums(&mut self, file: Option<&[u8]>) {
+    pub(crate) fn note_checksums(&mut self, file: Option<&[u8]>) {
         self.checksums_crc = file.map(crc32c::crc32c);
     }
 }
 
 impl Derived<'_> {
     /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
-    pub(super) fn note_txn_indexes(&mut self) {
+    pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
         self.producers.had_markers = is_needed && !self.producers.shows_markers();
     }
 
     /// Replaces the index of the segment at `segment_index`. The next flush syncs it.
-    pub(super) fn write_txn_index(
+    pub(crate) fn write_txn_index(
         &mut self,
         segment_index: usize,
         entries: &[AbortedTransaction],
@@ -205,7 +205,7 @@ impl Derived<'_> {
 
     /// Records, durably, that producer state and transaction indexes from the segment at `segment_index` on
     /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
-    pub(super) fn owe_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
+    pub(crate) fn owe_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
         if !self.dir.has_full_layout() {
             return Ok(());
         }
@@ -217,7 +217,7 @@ impl Derived<'_> {
     }
 
     /// Records the checksums if they have changed, as a compaction does.
-    pub(super) fn update_txn_checksums(&mut self) {
+    pub(crate) fn update_txn_checksums(&mut self) {
         if self.txn_basis.checksums_crc
             != Some(crc32c::crc32c(self.segments.txn_checksums_text().as_bytes()))
         {
@@ -226,7 +226,7 @@ impl Derived<'_> {
     }
 
     /// Records the checksums. The next flush syncs them.
-    pub(super) fn record_txn_checksums(&mut self) {
+    pub(crate) fn record_txn_checksums(&mut self) {
         if !self.dir.has_full_layout() {
             return;
         }

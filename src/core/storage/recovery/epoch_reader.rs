@@ -3,26 +3,26 @@
 //! A wrong start of an epoch makes two different logs look equal. So a replica with peers never
 //! guesses: a batch whose epoch is unverified counts as corrupt, and is fetched again.
 
-use super::durable::Durable;
-use super::epoch_starts::Starts;
-use super::epochs::Epochs;
-use super::walk::{Hole, Item};
+use crate::directory::walk::{Hole, Item};
+use crate::durability::epoch_starts::Starts;
+use crate::durability::offsets::Durable;
+use crate::state::epochs::Epochs;
 use purlin_base::types::{LeaderEpoch, Offset};
 
 /// A batch that is to be treated as a hole.
-pub(super) struct UnverifiedBatch {
-    pub(super) segment: Offset,
-    pub(super) hole: Hole,
+pub(crate) struct UnverifiedBatch {
+    pub(crate) segment: Offset,
+    pub(crate) hole: Hole,
     /// A crash before its first flush explains it.
-    pub(super) is_torn: bool,
+    pub(crate) is_torn: bool,
 }
 
 /// An epoch checkpoint that the batches contradict, although it has the right checksum.
 #[derive(Clone, Default)]
-pub(super) struct Disputed {
-    pub(super) epochs: Epochs,
+pub(crate) struct Disputed {
+    pub(crate) epochs: Epochs,
     /// Below this offset, its epochs were those of durable batches.
-    pub(super) upto: Offset,
+    pub(crate) upto: Offset,
 }
 
 /// A batch that waits for its successor to be read.
@@ -45,7 +45,7 @@ enum InferredEpoch {
 }
 
 /// Continues the epochs from batches, which are shown to it in order.
-pub(super) struct EpochReader {
+pub(crate) struct EpochReader {
     in_file: Epochs,
     epochs: Epochs,
     verified_upto: Offset,
@@ -61,7 +61,7 @@ pub(super) struct EpochReader {
 }
 
 impl EpochReader {
-    pub(super) fn new(
+    pub(crate) fn new(
         in_file: Epochs,
         verified_upto: Offset,
         durable: Option<Durable>,
@@ -94,11 +94,11 @@ impl EpochReader {
     }
 
     /// Also compares the batches with a checkpoint that recovery has discarded.
-    pub(super) fn against(self, disputed: Disputed) -> Self {
+    pub(crate) fn against(self, disputed: Disputed) -> Self {
         Self { disputed, ..self }
     }
 
-    pub(super) fn observe(&mut self, segment: Offset, item: &Item) {
+    pub(crate) fn observe(&mut self, segment: Offset, item: &Item) {
         match item {
             Item::Batch { position, header } => {
                 let base = header.base_offset;
@@ -129,7 +129,7 @@ impl EpochReader {
     }
 
     /// Decides on the last batch, given the epoch field of the one `after` it.
-    pub(super) fn settle(&mut self, after: Option<LeaderEpoch>) {
+    pub(crate) fn settle(&mut self, after: Option<LeaderEpoch>) {
         let Some(batch) = self.pending.take() else { return };
         let end = batch.span.offsets.end;
         let has_none = batch.epoch == LeaderEpoch::NONE && !self.starts.contains_key(&batch.base);
@@ -215,12 +215,12 @@ impl EpochReader {
     }
 
     /// Returns the unverified batches in log order. It is called after the last batch.
-    pub(super) fn take_unverified(&mut self) -> Vec<UnverifiedBatch> {
+    pub(crate) fn take_unverified(&mut self) -> Vec<UnverifiedBatch> {
         self.settle(None);
         std::mem::take(&mut self.unverified)
     }
 
-    pub(super) fn finish(mut self, end: Offset) -> Epochs {
+    pub(crate) fn finish(mut self, end: Offset) -> Epochs {
         self.epochs.truncate_from_end(end);
         self.epochs.spare_the_file(&self.in_file);
         self.epochs
@@ -230,7 +230,7 @@ impl EpochReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placeholder::filler;
+    use crate::batch::placeholder::filler;
     use purlin_base::protocol::records::BatchHeader;
 
     /// The epochs and the unverified offsets of a log that has nothing but its batches.

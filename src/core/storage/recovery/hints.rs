@@ -1,6 +1,6 @@
 //! What a caller knows before a log is opened, and what recovery reports back.
 
-use super::shared::Shared;
+use crate::directory::shared::Shared;
 use purlin_base::types::{Offset, TopicId};
 use std::sync::Arc;
 

@@ -1,16 +1,16 @@
 //! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a checksum,
 //! so both are checked against `durable-offsets` and `epoch-starts`, and against each other.
 
-use super::durable::Durable;
 use super::epoch_reader::{Disputed, EpochReader};
-use super::epoch_starts::Starts;
-use super::epochs::{self, Epochs};
-use super::error::{Error, unless_full};
 use super::open::Recovery;
-use super::quarantine::Reason;
-use super::segment::Segment;
-use super::segments::Segments;
-use super::walk::{End, Item, Walker};
+use crate::directory::quarantine::Reason;
+use crate::directory::walk::{End, Item, Walker};
+use crate::durability::epoch_starts::Starts;
+use crate::durability::offsets::Durable;
+use crate::error::{Error, unless_full};
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::epochs::{self, Epochs};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset};
 
@@ -19,7 +19,7 @@ const EPOCH_ROWS_CHECKED_MAX: usize = 16;
 
 impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
-    pub(super) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
+    pub(crate) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
         let path = self.log.dir.join(epochs::FILE);
         let bytes = self.log.dir.read_derived(&path)?.unwrap_or_default();
         self.log.checkpoints.note_epochs(&bytes);
@@ -125,7 +125,7 @@ impl Recovery {
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
     /// epoch is proven by the recorded start of the very next one. After a skipped number it is not,
     /// because that epoch may have lost both its batches and its entry.
-    pub(super) fn prove_epochs(&mut self, starts: &Starts) {
+    pub(crate) fn prove_epochs(&mut self, starts: &Starts) {
         let log = &mut self.log;
         let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
         for &[(epoch, start), (next, end)] in log.epochs_with_records().array_windows() {
@@ -138,7 +138,7 @@ impl Recovery {
         log.corruption.prove_epochs(upto, log.segments.end());
     }
 
-    pub(super) fn epoch_reader(
+    pub(crate) fn epoch_reader(
         &self,
         in_file: Epochs,
         verified_upto: Offset,
@@ -153,7 +153,7 @@ impl Recovery {
     }
 
     /// The offset from which the log may hold other records than were flushed, as an older copy does.
-    pub(super) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
+    pub(crate) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
         let log_start = self.log.segments.start();
         let log_end = self.log.segments.end();
         let last = durable.flushed.min(log_end).plus(-1);

@@ -20,10 +20,10 @@
 //! Invariant: a log from below version 3 has the mark from before its directory leaves that version
 //! until its entry is durable. A mark lies in the log's directory, so it outlasts any crash or delay.
 
-use super::checkpoint::MetaProperties;
-use super::dir::LogDir;
-use super::error::Error;
-use super::files::{remove, replace_small, unless_missing};
+use crate::checkpoint::MetaProperties;
+use crate::directory::log_dir::LogDir;
+use crate::error::Error;
+use crate::file::access::{remove, replace_small, unless_missing};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::TopicPartition;
 use purlin_base::types::version::MetadataVersion;
@@ -32,7 +32,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// An empty file.
-pub(super) const MARK: &str = "predates-durable-offsets";
+pub(crate) const MARK: &str = "predates-durable-offsets";
 
 /// The first version whose logs have entries in `durable-offsets`.
 const DURABLE_OFFSETS_SINCE: MetadataVersion = MetadataVersion(3);
@@ -60,7 +60,7 @@ pub fn is_old_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
 }
 
 /// Removes the mark of a log that has been recovered. It stays if the entry could not be written.
-pub(super) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
+pub(crate) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
     if dir.shared.durable.get(dir.key)?.is_none() {
         return Ok(());
     }

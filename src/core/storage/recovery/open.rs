@@ -1,29 +1,30 @@
-//! Opening a log: its identity, its list of segments and its start. [`super::recover`] finds its end.
+//! Opening a log: its identity, its list of segments and its start. [`super::run`] finds its end.
 //!
 //! A corrupt index, snapshot or checkpoint never keeps a log from opening.
 
-use super::compact::end_replacements;
-use super::config::LogConfig;
-use super::core::Log;
-use super::dir::LogDir;
-use super::durable::{Durable, key_of};
 use super::epoch_reader::Disputed;
-use super::epochs::Epochs;
-use super::error::{Error, unless_full};
-use super::files::{FileKind, parse_name};
 use super::hints::{OpenHints, RecoveryReport, Redundancy};
-use super::ledger::{CorruptionKind, Ledger};
-use super::listing::Listing;
-use super::producers::Producers;
-use super::quarantine::Reason;
-use super::recovery_scan::Evidence;
-use super::segment::Segment;
-use super::segments::Segments;
-use super::shared::Shared;
-use super::tail::Tail;
-use super::wal::Member;
-use super::walk::{Hole, Jumps};
-use super::{checkpoint, old_logs};
+use super::old_logs;
+use super::plan::Evidence;
+use crate::checkpoint;
+use crate::compact::end_replacements;
+use crate::config::LogConfig;
+use crate::directory::listing::Listing;
+use crate::directory::log_dir::LogDir;
+use crate::directory::quarantine::Reason;
+use crate::directory::shared::Shared;
+use crate::directory::wal::Member;
+use crate::directory::walk::{Hole, Jumps};
+use crate::durability::offsets::{Durable, key_of};
+use crate::error::{Error, unless_full};
+use crate::file::access::{FileKind, parse_name};
+use crate::local::log::Log;
+use crate::segments::ledger::{CorruptionKind, Ledger};
+use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
+use crate::state::epochs::Epochs;
+use crate::state::producers::Producers;
+use crate::state::tail::Tail;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
@@ -39,7 +40,7 @@ impl Listing {
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
     /// With `has_peers`, an uncertain case counts as a loss, because a leader imposes its log start
     /// on intact replicas.
-    pub(super) fn missing_first(
+    pub(crate) fn missing_first(
         &self,
         hints: &OpenHints,
         durable: Option<Durable>,
@@ -61,7 +62,7 @@ impl Listing {
 }
 
 /// The log start offset that was recorded last, preferring the record with a checksum.
-pub(super) fn recorded_start(hints: &OpenHints, durable: Option<Durable>) -> Offset {
+pub(crate) fn recorded_start(hints: &OpenHints, durable: Option<Durable>) -> Offset {
     let start = durable.map(|durable| durable.start).or(hints.log_start_checkpoint);
     start.unwrap_or_default().max(Offset::ZERO)
 }
@@ -136,14 +137,14 @@ fn index_name(base: Offset, kind: FileKind) -> String {
 }
 
 /// A log that is being opened, with what only its recovery needs.
-pub(super) struct Recovery {
-    pub(super) log: Log,
-    pub(super) hints: OpenHints,
+pub(crate) struct Recovery {
+    pub(crate) log: Log,
+    pub(crate) hints: OpenHints,
     /// The log's entry in `durable-offsets` before the recovery.
-    pub(super) durable: Option<Durable>,
-    pub(super) evidence: Evidence,
-    pub(super) disputed: Disputed,
-    pub(super) report: RecoveryReport,
+    pub(crate) durable: Option<Durable>,
+    pub(crate) evidence: Evidence,
+    pub(crate) disputed: Disputed,
+    pub(crate) report: RecoveryReport,
 }
 
 impl Recovery {

@@ -3,13 +3,13 @@
 //! A power loss leaves unsynced sectors as zeros or beyond the end of the file, in any order. It
 //! never touches bytes below the flushed offset, and it does not flip bits.
 
-use super::durable::Durable;
 use super::epoch_reader::UnverifiedBatch;
-use super::gap_index::GapIndex;
 use super::hints::{OpenHints, Redundancy};
-use super::ledger::{CorruptRange, CorruptionKind};
-use super::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
+use crate::directory::gap_index::GapIndex;
+use crate::directory::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
+use crate::durability::offsets::Durable;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
+use crate::segments::ledger::{CorruptRange, CorruptionKind};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::records::{BatchHeader, Compression};
@@ -21,32 +21,32 @@ const SECTOR_BYTES: u64 = 512;
 
 /// What is known from outside the segments.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     /// Everything below was durable.
-    pub(super) flushed: Option<Offset>,
+    pub(crate) flushed: Option<Offset>,
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
-    pub(super) redundancy: Redundancy,
+    pub(crate) redundancy: Redundancy,
     jumps: Jumps,
 }
 
 impl Evidence {
-    pub(super) fn new(hints: &OpenHints, durable: Option<Durable>, jumps: Jumps) -> Self {
+    pub(crate) fn new(hints: &OpenHints, durable: Option<Durable>, jumps: Jumps) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
         Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, jumps }
     }
 
     /// How a segment ends, given the base offset of the next one.
-    pub(super) fn end(&self, next: Option<Offset>) -> End {
+    pub(crate) fn end(&self, next: Option<Offset>) -> End {
         next.map_or(End::Unknown { flushed: self.flushed, jumps: self.jumps }, End::Sealed)
     }
 }
 
 /// A hole of the segment that begins at `base`.
 #[derive(Debug, Clone)]
-pub(super) struct Finding {
-    pub(super) base: Offset,
-    pub(super) hole: Hole,
+pub(crate) struct Finding {
+    pub(crate) base: Offset,
+    pub(crate) hole: Hole,
     shape: Shape,
 }
 
@@ -62,7 +62,7 @@ enum Shape {
 
 /// What recovery does about one hole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Bytes after the last batch of a complete segment: remove them.
     Trim,
     /// Durable records are corrupt: a placeholder keeps their offsets until they are repaired.
@@ -75,36 +75,36 @@ pub(super) enum Action {
 
 /// What recovery has to do, as decided by a scan.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// In log order. Nothing follows [`Action::Truncate`].
-    pub(super) actions: Vec<(Finding, Action)>,
-    pub(super) end: Offset,
+    pub(crate) actions: Vec<(Finding, Action)>,
+    pub(crate) end: Offset,
     /// Offsets from `end` on that the log once had.
-    pub(super) missing: Option<CorruptRange>,
+    pub(crate) missing: Option<CorruptRange>,
 }
 
 /// Gathers holes, segment by segment.
 #[derive(Debug)]
-pub(super) struct RecoveryScan {
+pub(crate) struct RecoveryScan {
     findings: Vec<Finding>,
     /// The offset after the last intact batch.
     intact_end: Offset,
     last_base: Offset,
-    pub(super) intact_bytes: u64,
+    pub(crate) intact_bytes: u64,
 }
 
 impl RecoveryScan {
-    pub(super) fn starting_at(base: Offset) -> Self {
+    pub(crate) fn starting_at(base: Offset) -> Self {
         Self { findings: Vec::new(), intact_end: base, last_base: base, intact_bytes: 0 }
     }
 
     /// Whether earlier segments reach beyond `base`, which makes the segment there a leftover.
-    pub(super) fn covers(&self, base: Offset) -> bool {
+    pub(crate) fn covers(&self, base: Offset) -> bool {
         base < self.intact_end
     }
 
     /// Reads the next segment, from its start or from `cursor`, and shows each item to `observe`.
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         file: &dyn DiskFile,
         gaps: GapIndex,
@@ -133,7 +133,7 @@ impl RecoveryScan {
     }
 
     /// Counts batches that were read as holes after all.
-    pub(super) fn add_unverified(&mut self, unverified: Vec<UnverifiedBatch>) {
+    pub(crate) fn add_unverified(&mut self, unverified: Vec<UnverifiedBatch>) {
         for UnverifiedBatch { segment, hole, is_torn } in unverified.into_iter().rev() {
             if hole.offsets.end == self.intact_end {
                 self.intact_end = hole.offsets.start;
@@ -145,7 +145,7 @@ impl RecoveryScan {
         self.findings.sort_dyn_by_key(|finding| (finding.base, finding.hole.bytes.start));
     }
 
-    pub(super) fn decide(self, evidence: &Evidence) -> Plan {
+    pub(crate) fn decide(self, evidence: &Evidence) -> Plan {
         let flushed = evidence.flushed.unwrap_or(Offset::ZERO);
         let mut actions = Vec::new();
         let mut end = self.intact_end.max(self.last_base);

@@ -5,29 +5,29 @@
 //! rebuilt from the intact batches. After a clean stop only the end of the log is read, and after a
 //! crash only what follows the recovery checkpoint.
 
-use super::checkpoint::read_topic_id;
-use super::checkpoints::Resume;
 use super::epoch_reader::EpochReader;
-use super::error::{Error, unless_full};
-use super::files::copy_range;
-use super::gap_index::GapIndex;
 use super::hints::Redundancy;
-use super::ledger::CorruptionKind;
 use super::open::Recovery;
-use super::page_window::{Access, whole_steps};
-use super::quarantine::Reason;
-use super::recovery_scan::{Action, Evidence, Finding, Plan, RecoveryScan};
-use super::resume;
-use super::scan::is_zero_filled;
-use super::segment::{Indexed, Segment};
-use super::segments::Segments;
-use super::walk::{Item, Walker};
+use super::plan::{Action, Evidence, Finding, Plan, RecoveryScan};
+use crate::batch::scan::is_zero_filled;
+use crate::checkpoint::read_topic_id;
+use crate::directory::gap_index::GapIndex;
+use crate::directory::quarantine::Reason;
+use crate::directory::walk::{Item, Walker};
+use crate::error::{Error, unless_full};
+use crate::file::access::copy_range;
 use crate::limits::storage::RESYNC_BYTES_MAX;
+use crate::local::resume;
+use crate::segments::ledger::CorruptionKind;
+use crate::segments::list::Segments;
+use crate::segments::segment::{Indexed, Segment};
+use crate::state::checkpoints::Resume;
+use crate::state::page_window::{Access, whole_steps};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
 impl Recovery {
-    pub(super) fn recover(&mut self) -> Result<(), Error> {
+    pub(crate) fn recover(&mut self) -> Result<(), Error> {
         let clean_end = if self.hints.clean_shutdown {
             self.log.segments.clean_end(&self.evidence)?
         } else {
@@ -246,7 +246,7 @@ impl Recovery {
     }
 
     /// The checkpoint in the segment at `segment_index`, if it can be trusted.
-    pub(super) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
+    pub(crate) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
         let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
             return Ok(None);
         };

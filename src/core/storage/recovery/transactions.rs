@@ -1,16 +1,16 @@
 //! Transaction indexes at a start: which are vouched for by their checksums, and which are rebuilt.
 
-use super::checkpoint::encode_rows;
-use super::error::{Error, unless_full};
-use super::files::replace_small;
 use super::open::Recovery;
-use super::txn_index::{CHECKSUMS_FILE, OWED, checksum_of, parse_checksums, stored};
+use crate::checkpoint::encode_rows;
+use crate::error::{Error, unless_full};
+use crate::file::access::replace_small;
+use crate::local::txn_index::{CHECKSUMS_FILE, OWED, checksum_of, parse_checksums, stored};
 use std::collections::BTreeMap;
 
 impl Recovery {
     /// Checks the transaction indexes at startup. Returns the index of the first segment whose
     /// transaction index is malformed, altered, missing or without a checksum.
-    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
+    pub(crate) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
         let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
         self.log.txn_basis.note_checksums(bytes.as_deref());
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
@@ -39,14 +39,14 @@ impl Recovery {
         Ok(None)
     }
 
-    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
+    pub(crate) fn has_txn_checksums(&self) -> Result<bool, Error> {
         let dir = &self.log.dir;
         dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
     }
 
     /// For a log that was opened without checksums. If it has markers, its indexes may have been
     /// deleted too. Earlier releases wrote no checksums for a log without aborts.
-    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+    pub(crate) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());
         }

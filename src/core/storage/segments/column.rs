@@ -3,9 +3,9 @@
 //! Entries are buffered, so that an append rarely costs a write to an index. An index is only a
 //! hint, so an I/O error in a look-up counts as a missing entry.
 
-use super::files::FileKind;
-use super::index::{Entry, last_where};
-use super::segment_files::SegmentFiles;
+use crate::directory::segment_files::SegmentFiles;
+use crate::file::access::FileKind;
+use crate::file::index::{Entry, last_where};
 use crate::limits;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::spawn;
@@ -17,7 +17,7 @@ const INDEX_PENDING_ENTRIES_MAX: usize = 64;
 
 /// The entries of an index. Those in the file come before those that wait.
 #[derive(Debug)]
-pub(super) struct Column<E> {
+pub(crate) struct Column<E> {
     kind: FileKind,
     /// Entries in the file; only kept up for the segment that is written to.
     written: u64,
@@ -26,24 +26,24 @@ pub(super) struct Column<E> {
 }
 
 impl<E: Entry> Column<E> {
-    pub(super) fn new(kind: FileKind) -> Self {
+    pub(crate) fn new(kind: FileKind) -> Self {
         Self { kind, written: 0, waiting: Vec::new(), last: None }
     }
 
-    pub(super) fn last(&self) -> Option<E> {
+    pub(crate) fn last(&self) -> Option<E> {
         self.last
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.count() * E::SIZE as u64
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.written + self.waiting.len() as u64
     }
 
     /// The last of the file's first `count` entries, or `None` after an I/O error.
-    pub(super) fn last_of(&self, files: &SegmentFiles, count: u64) -> Option<E> {
+    pub(crate) fn last_of(&self, files: &SegmentFiles, count: u64) -> Option<E> {
         let position = count.checked_sub(1)? * E::SIZE as u64;
         let mut bytes = vec![0; E::SIZE];
         let read = files.index(self.kind).and_then(|file| file.read_at(&mut bytes, position));
@@ -51,13 +51,13 @@ impl<E: Entry> Column<E> {
     }
 
     /// Keeps the file's first `count` entries, and goes on after them.
-    pub(super) fn keep(&mut self, files: &SegmentFiles, count: u64) -> io::Result<()> {
+    pub(crate) fn keep(&mut self, files: &SegmentFiles, count: u64) -> io::Result<()> {
         files.index_for_writing(self.kind)?.set_len(count * E::SIZE as u64)?;
         self.load(files)
     }
 
     /// Takes up where an earlier process left: counts what is in the file.
-    pub(super) fn load(&mut self, files: &SegmentFiles) -> io::Result<()> {
+    pub(crate) fn load(&mut self, files: &SegmentFiles) -> io::Result<()> {
         let file = files.index_for_writing(self.kind)?;
         self.waiting.clear();
         self.written = file.len()? / E::SIZE as u64;
@@ -66,7 +66,7 @@ impl<E: Entry> Column<E> {
     }
 
     /// Adds an entry; now and then writes those that wait.
-    pub(super) fn append(&mut self, files: &SegmentFiles, entry: E) {
+    pub(crate) fn append(&mut self, files: &SegmentFiles, entry: E) {
         self.last = Some(entry);
         self.waiting.push(entry);
         if self.waiting.len() >= INDEX_PENDING_ENTRIES_MAX {
@@ -76,7 +76,7 @@ impl<E: Entry> Column<E> {
 
     /// Writes the buffered entries. An index is a hint, so an I/O error only drops the entries, and
     /// the index is rebuilt later.
-    pub(super) fn write_waiting(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
+    pub(crate) fn write_waiting(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
         let mut bytes = Vec::with_capacity(self.waiting.len() * E::SIZE);
         for entry in self.waiting.drain(..) {
             entry.encode(files.base, &mut bytes);
@@ -99,22 +99,22 @@ impl<E: Entry> Column<E> {
         }
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
+    pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// The last waiting entry that fits.
-    pub(super) fn last_waiting(&self, fits: impl Fn(E) -> bool) -> Option<E> {
+    pub(crate) fn last_waiting(&self, fits: impl Fn(E) -> bool) -> Option<E> {
         self.waiting.iter().copied().rfind(|entry| fits(*entry))
     }
 
     /// The last entry that fits, where those that fit are a prefix. An I/O error gives `None`.
-    pub(super) fn find(&self, files: &SegmentFiles, fits: impl Fn(E) -> bool) -> Option<E> {
+    pub(crate) fn find(&self, files: &SegmentFiles, fits: impl Fn(E) -> bool) -> Option<E> {
         self.last_waiting(&fits).or_else(|| find_written(files, self.kind, fits))
     }
 
     /// Replaces the file and what waits.
-    pub(super) fn replace(&mut self, files: &SegmentFiles, entries: &[E]) -> io::Result<()> {
+    pub(crate) fn replace(&mut self, files: &SegmentFiles, entries: &[E]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
         for entry in entries {
             entry.encode(files.base, &mut bytes);
@@ -131,7 +131,7 @@ impl<E: Entry> Column<E> {
     }
 
     /// Drops the entries that do not fit, where those that fit are a prefix.
-    pub(super) fn truncate(
+    pub(crate) fn truncate(
         &mut self,
         files: &SegmentFiles,
         fits: impl Fn(E) -> bool,
@@ -139,7 +139,7 @@ impl<E: Entry> Column<E> {
         let file = files.index_for_writing(self.kind)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0)?;
-        let mut kept = super::index::decode_all::<E>(&bytes[..read], files.base);
+        let mut kept = crate::file::index::decode_all::<E>(&bytes[..read], files.base);
         kept.append(&mut self.waiting);
         kept.truncate(kept.iter().take_while(|entry| fits(**entry)).count());
         self.replace(files, &kept)
@@ -148,7 +148,7 @@ impl<E: Entry> Column<E> {
 
 /// The last entry in an index's file that fits, where those that fit are a prefix. An I/O error
 /// gives `None`, because an index is only a hint.
-pub(super) fn find_written<E: Entry>(
+pub(crate) fn find_written<E: Entry>(
     files: &SegmentFiles,
     kind: FileKind,
     fits: impl Fn(E) -> bool,

@@ -2,36 +2,36 @@
 //!
 //! It has no access to epochs, producers or settings. [`crate::Log`] brings those in line afterwards.
 
-use super::checkpoints::Checkpoints;
-use super::dir::LogDir;
-use super::error::Error;
 use super::ledger::Ledger;
-use super::moves::{MoveWatch, Moves};
+use super::list::Segments;
 use super::segment::Segment;
-use super::segment_files::SegmentFiles;
-use super::segments::Segments;
-use super::tail::Tail;
-use super::unsynced::Unsynced;
-use super::wal::Member;
+use crate::directory::log_dir::LogDir;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::wal::Member;
+use crate::error::Error;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::moves::{MoveWatch, Moves};
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
 use purlin_base::types::Offset;
 use std::sync::Arc;
 
-pub(super) struct Editor<'a> {
-    pub(super) dir: &'a mut LogDir,
-    pub(super) segments: &'a mut Segments,
-    pub(super) corruption: &'a mut Ledger,
-    pub(super) replaced: &'a mut Option<Replaced>,
-    pub(super) unsynced: &'a mut Unsynced,
-    pub(super) tail: &'a Tail,
-    pub(super) moves: &'a Moves,
-    pub(super) member: &'a Option<Arc<Member>>,
-    pub(super) checkpoints: &'a mut Checkpoints,
+pub(crate) struct Editor<'a> {
+    pub(crate) dir: &'a mut LogDir,
+    pub(crate) segments: &'a mut Segments,
+    pub(crate) corruption: &'a mut Ledger,
+    pub(crate) replaced: &'a mut Option<Replaced>,
+    pub(crate) unsynced: &'a mut Unsynced,
+    pub(crate) tail: &'a Tail,
+    pub(crate) moves: &'a Moves,
+    pub(crate) member: &'a Option<Arc<Member>>,
+    pub(crate) checkpoints: &'a mut Checkpoints,
 }
 
 impl Editor<'_> {
     /// Precedes every change to the segments other than an append or a removal at the front. Replay
     /// must not undo the change, and reads in flight must notice it.
-    pub(super) fn begin_move(&mut self) -> Result<(), Error> {
+    pub(crate) fn begin_move(&mut self) -> Result<(), Error> {
         let written = self.segments.write_staged().map_err(Error::io(self.dir));
         self.dir.or_retry(written)?;
         if let Some(member) = self.member {
@@ -45,7 +45,7 @@ impl Editor<'_> {
     }
 
     /// The index of a segment that was read without the lock, if the segment is unchanged.
-    pub(super) fn index_if_unchanged(
+    pub(crate) fn index_if_unchanged(
         &self,
         files: &Arc<SegmentFiles>,
         moves: &MoveWatch,
@@ -57,7 +57,7 @@ impl Editor<'_> {
         if is_unchanged { Ok(segment_index) } else { Err(Error::Moved) }
     }
 
-    pub(super) fn insert_segment(
+    pub(crate) fn insert_segment(
         &mut self,
         segment_index: usize,
         base: Offset,
@@ -69,7 +69,7 @@ impl Editor<'_> {
     }
 
     /// Forgets corruption outside the log, and a missing tail that is durable again.
-    pub(super) fn settle_corruption(&mut self) -> Result<(), Error> {
+    pub(crate) fn settle_corruption(&mut self) -> Result<(), Error> {
         self.corruption.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
         self.corruption.save(self.dir)
     }
@@ -79,6 +79,6 @@ impl Editor<'_> {
 #[derive(Debug)]
 pub(crate) struct Replaced {
     /// The base offset of the segment that replaced them.
-    pub(super) by: Offset,
-    pub(super) covered: Vec<Offset>,
+    pub(crate) by: Offset,
+    pub(crate) covered: Vec<Offset>,
 }

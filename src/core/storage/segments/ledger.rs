@@ -6,11 +6,11 @@
 //! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
 //! disk is full.
 
-use super::checkpoint::{encode_rows, parse_rows};
-use super::dir::LogDir;
-use super::error::{Error, is_full};
-use super::files;
-use super::shared::Shared;
+use crate::checkpoint::{encode_rows, parse_rows};
+use crate::directory::log_dir::LogDir;
+use crate::directory::shared::Shared;
+use crate::error::{Error, is_full};
+use crate::file::access;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::path::Path;
 
 /// The file's name.
-pub(super) const FILE: &str = "damaged-from";
+pub(crate) const FILE: &str = "damaged-from";
 
 /// How far the leader epochs are proven if no corrupt range has hidden any.
 const ALL: Offset = Offset(i64::MAX);
@@ -47,7 +47,7 @@ struct Content {
 impl Ledger {
     /// Reads the file. A malformed one still proves corruption, which is reported at the log's
     /// start.
-    pub(super) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let parse = |bytes: Vec<u8>| {
             let parsed = std::str::from_utf8(&bytes).ok().and_then(Content::parse);
             parsed.unwrap_or(Content { reported: Some(Offset::ZERO), ..Content::default() })
@@ -60,7 +60,7 @@ impl Ledger {
     }
 
     /// Brings the file up to date. On a full disk that is left to the next call.
-    pub(super) fn save(&mut self, dir: &LogDir) -> Result<(), Error> {
+    pub(crate) fn save(&mut self, dir: &LogDir) -> Result<(), Error> {
         let has_row = !self.is_empty() && dir.supports(Feature::ProvenEpochs);
         self.known.epochs_proven_upto = has_row.then_some(self.epochs_proven_upto);
         if self.known == self.saved {
@@ -69,9 +69,9 @@ impl Ledger {
         let disk = &*dir.disk;
         let path = dir.join(FILE);
         let saved = match self.known.encode() {
-            Some(text) => files::replace_small(disk, &path, text.as_bytes()),
+            Some(text) => access::replace_small(disk, &path, text.as_bytes()),
             None => {
-                files::unless_missing(disk.remove_file(&path)).and_then(|()| disk.sync_dir(dir))
+                access::unless_missing(disk.remove_file(&path)).and_then(|()| disk.sync_dir(dir))
             }
         };
         match saved {
@@ -82,12 +82,12 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
     /// False if a full disk has refused the last save.
-    pub(super) fn is_saved(&self) -> bool {
+    pub(crate) fn is_saved(&self) -> bool {
         self.known == self.saved
     }
 
@@ -97,13 +97,13 @@ impl Ledger {
     }
 
     /// Notes that a corrupt range at or above `from` may hide the start of an epoch.
-    pub(super) fn mark_epochs_unverified_from(&mut self, from: Offset) {
+    pub(crate) fn mark_epochs_unverified_from(&mut self, from: Offset) {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
     }
 
     /// Notes a hole that has its placeholder. If it is unknown, the file was lost, and with it the
     /// record of what an earlier start guessed.
-    pub(super) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
+    pub(crate) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);
         }
@@ -111,7 +111,7 @@ impl Ledger {
 
     /// Takes the outcome of a recovery. If no corruption lies between `upto` and the log's `end`,
     /// the batches there have shown their epochs, and so will all that are appended.
-    pub(super) fn prove_epochs(&mut self, upto: Offset, end: Offset) {
+    pub(crate) fn prove_epochs(&mut self, upto: Offset, end: Offset) {
         let has_guess = self.known.holes.values().any(|hole_end| *hole_end > upto)
             || (self.known.reported.is_some() && upto < end);
         self.epochs_proven_upto = if has_guess { upto } else { ALL };
@@ -123,7 +123,7 @@ impl Ledger {
     }
 
     /// The start of the hole that holds `offset`.
-    pub(super) fn hole_at(&self, offset: Offset) -> Option<Offset> {
+    pub(crate) fn hole_at(&self, offset: Offset) -> Option<Offset> {
         let (from, upto) = self.known.holes.range(..=offset).next_back()?;
         (offset < *upto).then_some(*from)
     }
@@ -134,43 +134,43 @@ impl Ledger {
     }
 
     /// Replaces the report.
-    pub(super) fn report(&mut self, offset: Offset) {
+    pub(crate) fn report(&mut self, offset: Offset) {
         self.known.reported = Some(offset);
     }
 
     /// Keeps a report that is there already.
-    pub(super) fn report_once(&mut self, offset: Offset) {
+    pub(crate) fn report_once(&mut self, offset: Offset) {
         self.known.reported.get_or_insert(offset);
     }
 
     /// Drops the report that a scrub began with, and keeps a newer one.
-    pub(super) fn locate(&mut self, reported: Option<Offset>) {
+    pub(crate) fn locate(&mut self, reported: Option<Offset>) {
         self.known.reported.take_if(|from| Some(*from) == reported);
     }
 
     /// The end of each hole, by its start.
-    pub(super) fn holes(&self) -> &BTreeMap<Offset, Offset> {
+    pub(crate) fn holes(&self) -> &BTreeMap<Offset, Offset> {
         &self.known.holes
     }
 
     /// Returns whether it is new.
-    pub(super) fn add_hole(&mut self, from: Offset, upto: Offset) -> bool {
+    pub(crate) fn add_hole(&mut self, from: Offset, upto: Offset) -> bool {
         self.known.holes.insert(from, upto).is_none()
     }
 
     /// Keeps the holes by their start. Returns whether any was dropped.
-    pub(super) fn retain_holes(&mut self, keep: impl Fn(Offset) -> bool) -> bool {
+    pub(crate) fn retain_holes(&mut self, keep: impl Fn(Offset) -> bool) -> bool {
         let before = self.known.holes.len();
         self.known.holes.retain(|from, _| keep(*from));
         self.known.holes.len() < before
     }
 
-    pub(super) fn missing(&self) -> Option<CorruptRange> {
+    pub(crate) fn missing(&self) -> Option<CorruptRange> {
         self.known.missing
     }
 
     /// Adds to the missing tail that an earlier recovery found.
-    pub(super) fn add_missing(&mut self, new: CorruptRange) {
+    pub(crate) fn add_missing(&mut self, new: CorruptRange) {
         let old = self.known.missing.filter(|old| old.upto > new.from).unwrap_or(new);
         self.known.missing = Some(CorruptRange {
             upto: old.upto.max(new.upto),
@@ -180,12 +180,12 @@ impl Ledger {
     }
 
     /// Returns whether there was one.
-    pub(super) fn forget_missing(&mut self) -> bool {
+    pub(crate) fn forget_missing(&mut self) -> bool {
         self.known.missing.take().is_some()
     }
 
     /// Forgets corruption outside the log's `offsets`, and a missing tail that is durable again.
-    pub(super) fn settle(&mut self, offsets: Range<Offset>, flushed: Offset) {
+    pub(crate) fn settle(&mut self, offsets: Range<Offset>, flushed: Offset) {
         self.known.reported.take_if(|from| !offsets.contains(from));
         self.known.holes.retain(|from, upto| *from < offsets.end && *upto > offsets.start);
         self.known.missing.take_if(|missing| missing.upto <= flushed);

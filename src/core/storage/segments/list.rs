@@ -7,12 +7,12 @@
 //! The second does not hold during recovery, or between a truncation below `start` and the restart
 //! that follows it. The last base offset may be above `end`: a roll precedes a jump in offsets.
 
-use super::error::{Disorder, Error};
-use super::files::FileKind;
-use super::quarantine::Piece;
 use super::segment::Segment;
-use super::unsynced::Unsynced;
-use super::walk::{End, Extent};
+use crate::directory::quarantine::Piece;
+use crate::directory::walk::{End, Extent};
+use crate::error::{Disorder, Error};
+use crate::file::access::FileKind;
+use crate::state::unsynced::Unsynced;
 use purlin_base::types::Offset;
 use std::collections::{VecDeque, vec_deque};
 use std::io;
@@ -35,23 +35,23 @@ macro_rules! require {
 }
 
 impl Segments {
-    pub(super) fn new(start: Offset) -> Self {
+    pub(crate) fn new(start: Offset) -> Self {
         Self { list: VecDeque::new(), start, end: Offset::ZERO, flushed: Offset::ZERO }
     }
 
-    pub(super) fn start(&self) -> Offset {
+    pub(crate) fn start(&self) -> Offset {
         self.start
     }
 
-    pub(super) fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.end
     }
 
-    pub(super) fn flushed(&self) -> Offset {
+    pub(crate) fn flushed(&self) -> Offset {
         self.flushed
     }
 
-    pub(super) fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.iter().map(|segment| segment.size).sum()
     }
 
@@ -65,31 +65,31 @@ impl Segments {
         later + (first.size as f64 * share) as u64
     }
 
-    pub(super) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
+    pub(crate) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
         self.list.iter_mut()
     }
 
-    pub(super) fn active(&mut self) -> &mut Segment {
+    pub(crate) fn active(&mut self) -> &mut Segment {
         self.list.back_mut().expect("invariant: a log has a segment to write to")
     }
 
     /// The index of the segment that would hold `offset`.
-    pub(super) fn index_of(&self, offset: Offset) -> usize {
+    pub(crate) fn index_of(&self, offset: Offset) -> usize {
         self.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 
     /// Where the segment at this index ends: where the next begins, or the log end.
-    pub(super) fn end_of(&self, segment_index: usize) -> Offset {
+    pub(crate) fn end_of(&self, segment_index: usize) -> Offset {
         self.get(segment_index + 1).map_or(self.end, Segment::base)
     }
 
-    pub(super) fn extent(&self, segment_index: usize) -> Extent {
+    pub(crate) fn extent(&self, segment_index: usize) -> Extent {
         let next = self.get(segment_index + 1).map(Segment::base);
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
     /// Precedes the creation of a segment, which would empty the files of one with the same base.
-    pub(super) fn check_order_at(
+    pub(crate) fn check_order_at(
         &self,
         segment_index: usize,
         base: Offset,
@@ -101,7 +101,7 @@ impl Segments {
         require!(fits, "segment {base} between {before:?} and {after:?}")
     }
 
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &mut self,
         segment_index: usize,
         segment: Segment,
@@ -112,7 +112,7 @@ impl Segments {
     }
 
     /// Puts a rewritten segment in the `indexes` of its sources.
-    pub(super) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
+    pub(crate) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
         let old = self[indexes.start].base();
         let base = new.base();
         require!(old == base, "segment {base} in the place of {old}")?;
@@ -122,7 +122,7 @@ impl Segments {
     }
 
     /// Takes out the first segment, which must lie below the start. The caller deletes its files.
-    pub(super) fn take_first(&mut self) -> Result<Segment, Disorder> {
+    pub(crate) fn take_first(&mut self) -> Result<Segment, Disorder> {
         let start = self.start;
         let next = self.get(1).map(Segment::base);
         require!(
@@ -133,14 +133,14 @@ impl Segments {
     }
 
     /// Deletes the files of the segment at `segment_index`, and then forgets it.
-    pub(super) fn delete(&mut self, segment_index: usize) -> Result<(), Error> {
+    pub(crate) fn delete(&mut self, segment_index: usize) -> Result<(), Error> {
         remove_segment(&self[segment_index])?;
         self.list.remove(segment_index);
         Ok(())
     }
 
     /// Deletes whole segments, newest first, until `count` are left. Returns how many it deleted.
-    pub(super) fn delete_back_to(
+    pub(crate) fn delete_back_to(
         &mut self,
         count: usize,
         unsynced: &mut Unsynced,
@@ -155,7 +155,7 @@ impl Segments {
 
     /// Asserts that batches, given by first and last offset, continue the log, and that the indexes
     /// can address them.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         batches: impl Iterator<Item = (Offset, Offset)>,
         bytes: u64,
@@ -181,11 +181,11 @@ impl Segments {
     }
 
     /// Asserts nothing: it follows [`Self::admit`], or precedes [`Self::finish_recovery`].
-    pub(super) fn set_end(&mut self, end: Offset) {
+    pub(crate) fn set_end(&mut self, end: Offset) {
         self.end = end;
     }
 
-    pub(super) fn raise_flushed(&mut self, upto: Offset) -> Result<(), Disorder> {
+    pub(crate) fn raise_flushed(&mut self, upto: Offset) -> Result<(), Disorder> {
         let flushed = self.flushed.max(upto);
         let end = self.end;
         require!(flushed <= end, "flushed to {flushed}, but the end is {end}")?;
@@ -193,7 +193,7 @@ impl Segments {
         Ok(())
     }
 
-    pub(super) fn raise_start(&mut self, start: Offset) -> Result<(), Disorder> {
+    pub(crate) fn raise_start(&mut self, start: Offset) -> Result<(), Disorder> {
         let old = self.start;
         let end = self.end;
         require!(old <= start && start <= end, "start {start} for a log from {old} to {end}")?;
@@ -202,24 +202,24 @@ impl Segments {
     }
 
     /// Raises a recorded start to the first segment that recovery found.
-    pub(super) fn clamp_start(&mut self) {
+    pub(crate) fn clamp_start(&mut self) {
         self.start = self.start.max(self[0].base());
     }
 
     /// If `end` is below the start, [`Self::restart`] has to follow.
-    pub(super) fn truncate(&mut self, end: Offset) {
+    pub(crate) fn truncate(&mut self, end: Offset) {
         (self.end, self.flushed) = (end, self.flushed.min(end));
     }
 
     /// The log starts and ends at `offset`, where its only segment must begin.
-    pub(super) fn restart(&mut self, offset: Offset) -> Result<(), Disorder> {
+    pub(crate) fn restart(&mut self, offset: Offset) -> Result<(), Disorder> {
         (self.start, self.end, self.flushed) = (offset, offset, offset);
         let bases = || self.iter().map(Segment::base);
         require!(bases().eq([offset]), "restarting at {offset} with {:?}", Vec::from_iter(bases()))
     }
 
     /// All that recovery found is durable now.
-    pub(super) fn finish_recovery(&mut self) -> Result<(), Disorder> {
+    pub(crate) fn finish_recovery(&mut self) -> Result<(), Disorder> {
         self.flushed = self.end;
         let first = self[0].base();
         let start = self.start;
@@ -228,7 +228,7 @@ impl Segments {
     }
 
     /// The log's bytes from a position of the segment at `segment_index` on.
-    pub(super) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
+    pub(crate) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
         let segments = self.range(segment_index..);
         segments
             .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
@@ -236,7 +236,7 @@ impl Segments {
     }
 
     /// Hands all appended batches to the kernel, so that they survive a crash of the process.
-    pub(super) fn write_staged(&self) -> io::Result<()> {
+    pub(crate) fn write_staged(&self) -> io::Result<()> {
         self.back().map_or(Ok(()), |active| active.files.write_staged())
     }
 }
@@ -276,7 +276,7 @@ pub struct Removed {
 }
 
 /// Removes a segment's files, durably.
-pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
+pub(crate) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
     let path = segment.files.path(FileKind::Log);
     segment.files.remove().map_err(Error::io(&path))?;
     Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })

@@ -11,9 +11,9 @@
 //!   closed has none.
 //! - Nobody reads beyond [`Segment::size`], so the zeros are never taken for a batch.
 
-use super::error::{Error, is_descriptor_shortage, is_full};
-use super::scan::{Scanner, Step, is_zero_filled};
 use super::segment::Segment;
+use crate::batch::scan::{Scanner, Step, is_zero_filled};
+use crate::error::{Error, is_descriptor_shortage, is_full};
 use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
@@ -27,14 +27,14 @@ const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 const APPENDS_MIN: u64 = 4;
 
 /// Bytes that are set aside at most behind a segment of this size.
-pub(super) fn blocks_ahead(size: u64) -> u64 {
+pub(crate) fn blocks_ahead(size: u64) -> u64 {
     if size < SEGMENT_AHEAD_BYTES_MIN { 0 } else { size.min(SEGMENT_AHEAD_BYTES_MAX) }
 }
 
 impl Segment {
     /// Writes bytes after the last batch. The caller then reports them to [`Self::note`].
     /// Preallocation is useless where a write-ahead log takes the small syncs.
-    pub(super) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
+    pub(crate) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
@@ -98,7 +98,7 @@ impl Segment {
 
     /// Removes the zeros that a crash left in a sealed segment that ends at `next`. Reads detect
     /// any other trailing bytes, and missing batches.
-    pub(super) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
+    pub(crate) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
         // The last process may have done so, and not have come to syncing it.
         self.dirty = true;
         let file = self.files.log().map_err(self.io())?;
@@ -120,7 +120,7 @@ impl Segment {
     }
 
     /// Releases the preallocated space. The file needs a sync if [`Self::dirty`] is set afterwards.
-    pub(super) fn trim(&mut self) -> io::Result<()> {
+    pub(crate) fn trim(&mut self) -> io::Result<()> {
         if self.length.max(self.blocks_end) > self.size {
             self.files.log_for_writing()?.set_len(self.size)?;
             self.length = self.size;

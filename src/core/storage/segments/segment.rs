@@ -3,20 +3,20 @@
 //! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
 //! entry is checked against its batch before it is used.
 
-use super::checkpoints::Resume;
 use super::column::{Column, find_written};
-use super::dir::LogDir;
-use super::error::Error;
-use super::files::FileKind;
-use super::gap_index::{self, Gaps};
-use super::index::{PositionEntry, TimeEntry};
 use super::preallocation::blocks_ahead;
-use super::scan::{Scanner, Step};
-use super::segment_files::SegmentFiles;
-use super::stage::Push;
-use super::walk::{End, Extent, Walker};
+use crate::batch::scan::{Scanner, Step};
+use crate::directory::gap_index::{self, Gaps};
+use crate::directory::log_dir::LogDir;
+use crate::directory::segment_files::SegmentFiles;
+use crate::directory::stage::Push;
+use crate::directory::walk::{End, Extent, Walker};
+use crate::error::Error;
+use crate::file::access::FileKind;
+use crate::file::index::{PositionEntry, TimeEntry};
 use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
 use crate::limits::wal::RESERVED_BYTES_MIN;
+use crate::state::checkpoints::Resume;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::env::spawn;
@@ -29,44 +29,44 @@ use std::sync::{Arc, OnceLock};
 /// One segment of a log. The last one of a log is written to; the others are sealed.
 #[derive(Debug)]
 pub struct Segment {
-    pub(super) files: Arc<SegmentFiles>,
+    pub(crate) files: Arc<SegmentFiles>,
     /// Bytes of whole batches.
-    pub(super) size: u64,
+    pub(crate) size: u64,
     /// The length of the log file: the batches, and the preallocated zeros after them.
-    pub(super) length: u64,
+    pub(crate) length: u64,
     /// Up to where blocks may have been set aside for the log file.
-    pub(super) blocks_end: u64,
+    pub(crate) blocks_end: u64,
     /// Whether bytes were written that no flush has begun to sync.
-    pub(super) dirty: bool,
-    pub(super) has_txn_index: bool,
+    pub(crate) dirty: bool,
+    pub(crate) has_txn_index: bool,
     /// The checksum that the transaction index must have.
-    pub(super) txn_crc: u32,
-    pub(super) created: TimestampMs,
+    pub(crate) txn_crc: u32,
+    pub(crate) created: TimestampMs,
     /// Largest timestamp of the first batch, from which time-based rolls count.
     first_timestamp: OnceLock<TimestampMs>,
     /// Largest timestamp, and the last offset of its batch.
     max: OnceLock<TimeEntry>,
     /// From a recovery checkpoint: a position with its offset, and the maximum before it.
     resumed_max: Option<((u64, Offset), TimeEntry)>,
-    pub(super) positions: Column<PositionEntry>,
-    pub(super) times: Column<TimeEntry>,
+    pub(crate) positions: Column<PositionEntry>,
+    pub(crate) times: Column<TimeEntry>,
     bytes_since_entry: u64,
-    pub(super) gaps: Gaps,
+    pub(crate) gaps: Gaps,
 }
 
 /// What a look through the batches of a segment found.
 #[derive(Debug, Default)]
-pub(super) struct Indexed {
-    pub(super) positions: Vec<PositionEntry>,
-    pub(super) times: Vec<TimeEntry>,
-    pub(super) max: Option<TimeEntry>,
-    pub(super) first_timestamp: Option<TimestampMs>,
+pub(crate) struct Indexed {
+    pub(crate) positions: Vec<PositionEntry>,
+    pub(crate) times: Vec<TimeEntry>,
+    pub(crate) max: Option<TimeEntry>,
+    pub(crate) first_timestamp: Option<TimestampMs>,
     since_entry: u64,
 }
 
 impl Indexed {
     /// Takes note of one batch, front to back.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         position: u64,
         header: &BatchHeader,
@@ -87,7 +87,7 @@ impl Indexed {
     }
 
     /// Adds the entry for the largest timestamp so far, if there is a new one.
-    pub(super) fn add_time(&mut self) {
+    pub(crate) fn add_time(&mut self) {
         let newest = self.times.last().map_or(TimestampMs::NONE, |entry| entry.timestamp);
         if let Some(max) = self.max.filter(|max| max.timestamp > newest) {
             self.times.push(max);
@@ -96,7 +96,7 @@ impl Indexed {
 }
 
 impl Segment {
-    pub(super) fn with_files(files: SegmentFiles, size: u64, created: TimestampMs) -> Self {
+    pub(crate) fn with_files(files: SegmentFiles, size: u64, created: TimestampMs) -> Self {
         Self {
             files: Arc::new(files),
             size,
@@ -118,7 +118,7 @@ impl Segment {
     }
 
     /// Makes an empty segment. Its names have to be synced.
-    pub(super) fn create(dir: &LogDir, base: Offset) -> io::Result<Self> {
+    pub(crate) fn create(dir: &LogDir, base: Offset) -> io::Result<Self> {
         let now = dir.clock.now();
         let files = SegmentFiles::new(dir, base);
         // Index files from before a crash may have these names, and their entries must not be used.
@@ -136,7 +136,7 @@ impl Segment {
     }
 
     /// A segment whose log file is there.
-    pub(super) fn existing(dir: &LogDir, base: Offset, now: TimestampMs) -> Result<Self, Error> {
+    pub(crate) fn existing(dir: &LogDir, base: Offset, now: TimestampMs) -> Result<Self, Error> {
         let files = SegmentFiles::new(dir, base);
         let path = files.path(FileKind::Log);
         // Not through the cache: most of these are not read again for a long time.
@@ -148,31 +148,31 @@ impl Segment {
         Ok(segment)
     }
 
-    pub(super) fn set_timestamps(&mut self, found: &Indexed) {
+    pub(crate) fn set_timestamps(&mut self, found: &Indexed) {
         self.max = found.max.map(OnceLock::from).unwrap_or_default();
         self.first_timestamp = found.first_timestamp.map(OnceLock::from).unwrap_or_default();
     }
 
-    pub(super) fn base(&self) -> Offset {
+    pub(crate) fn base(&self) -> Offset {
         self.files.base
     }
 
-    pub(super) fn extent(&self, end: End) -> Extent {
+    pub(crate) fn extent(&self, end: End) -> Extent {
         Extent { base: self.base(), size: self.size, end }
     }
 
     /// A verified walk over `file`, this segment's log, from zero or a confirmed batch position.
-    pub(super) fn walk<'a>(&self, file: &'a dyn DiskFile, start: u64) -> Result<Walker<'a>, Error> {
+    pub(crate) fn walk<'a>(&self, file: &'a dyn DiskFile, start: u64) -> Result<Walker<'a>, Error> {
         Walker::at(file, self.extent(End::UNKNOWN), start).map_err(self.io())
     }
 
-    pub(super) fn io(&self) -> impl FnOnce(io::Error) -> Error + use<> {
+    pub(crate) fn io(&self) -> impl FnOnce(io::Error) -> Error + use<> {
         let path = self.files.path(FileKind::Log);
         move |source| Error::Io { path, source }
     }
 
     /// Makes the segment ready to be written to after an open or a truncation.
-    pub(super) fn load_for_writing(&mut self) -> Result<(), Error> {
+    pub(crate) fn load_for_writing(&mut self) -> Result<(), Error> {
         gap_index::truncate(&self.files, self.size).map_err(self.io())?;
         for loaded in [self.positions.load(&self.files), self.times.load(&self.files)] {
             if let Err(error) = loaded {
@@ -186,7 +186,7 @@ impl Segment {
     }
 
     /// Takes note of a batch that was written at the end.
-    pub(super) fn note(&mut self, header: &BatchHeader, interval: u64) {
+    pub(crate) fn note(&mut self, header: &BatchHeader, interval: u64) {
         let timestamp = header.max_timestamp;
         let position = self.size;
         let last = header.last_offset();
@@ -218,7 +218,7 @@ impl Segment {
 
     /// Seals the segment: releases its preallocated space, and writes the buffered index entries.
     /// Returns the index files, which the caller must sync.
-    pub(super) fn finish(&mut self) -> io::Result<Vec<Arc<dyn DiskFile>>> {
+    pub(crate) fn finish(&mut self) -> io::Result<Vec<Arc<dyn DiskFile>>> {
         self.trim()?;
         if let Some(max) = self.max.get().copied().filter(|_| self.size > 0) {
             self.note_time(max);
@@ -227,14 +227,14 @@ impl Segment {
     }
 
     /// Writes what the indexes held back.
-    pub(super) fn write_waiting(&mut self) -> Vec<Arc<dyn DiskFile>> {
+    pub(crate) fn write_waiting(&mut self) -> Vec<Arc<dyn DiskFile>> {
         let positions = self.positions.write_waiting(&self.files);
         let times = self.times.write_waiting(&self.files);
         positions.into_iter().chain(times).collect()
     }
 
     /// Replaces the indexes by what a look through all batches found.
-    pub(super) fn replace_indexes(&mut self, mut found: Indexed) -> io::Result<()> {
+    pub(crate) fn replace_indexes(&mut self, mut found: Indexed) -> io::Result<()> {
         found.add_time();
         self.positions.replace(&self.files, &found.positions)?;
         self.times.replace(&self.files, &found.times)?;
@@ -245,7 +245,7 @@ impl Segment {
     }
 
     /// As [`Self::replace_indexes`], for the batches after a recovery checkpoint.
-    pub(super) fn extend_indexes(&mut self, resume: &Resume, mut found: Indexed) -> io::Result<()> {
+    pub(crate) fn extend_indexes(&mut self, resume: &Resume, mut found: Indexed) -> io::Result<()> {
         self.resumed_max = Some((resume.cursor, resume.max));
         self.positions.keep(&self.files, resume.index_entries[0])?;
         self.times.keep(&self.files, resume.index_entries[1])?;
@@ -262,7 +262,7 @@ impl Segment {
     }
 
     /// Builds the indexes anew from the intact batches.
-    pub(super) fn rebuild_indexes(&mut self, interval: u64) -> Result<(), Error> {
+    pub(crate) fn rebuild_indexes(&mut self, interval: u64) -> Result<(), Error> {
         self.files.forget_cached();
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, 0)?;
@@ -275,7 +275,7 @@ impl Segment {
 
     /// Where a scan for `target` may begin, by the index: the start of a batch at or before the
     /// one that holds it.
-    pub(super) fn scan_start(&self, target: Offset) -> io::Result<u64> {
+    pub(crate) fn scan_start(&self, target: Offset) -> io::Result<u64> {
         let Some(entry) = self.positions.find(&self.files, |entry| entry.offset <= target) else {
             return Ok(0);
         };
@@ -292,7 +292,7 @@ impl Segment {
     }
 
     /// The first intact batch that ends at `target` or later: where it begins, and its header.
-    pub(super) fn locate(&self, target: Offset) -> Result<Option<(u64, BatchHeader)>, Error> {
+    pub(crate) fn locate(&self, target: Offset) -> Result<Option<(u64, BatchHeader)>, Error> {
         let file = self.files.log().map_err(self.io())?;
         let start = self.scan_start(target).map_err(self.io())?;
         let mut walker = self.walk(&*file, start)?;
@@ -304,12 +304,12 @@ impl Segment {
         Ok(None)
     }
 
-    pub(super) fn corrupt(&self, offset: Offset, what: String) -> Error {
+    pub(crate) fn corrupt(&self, offset: Offset, what: String) -> Error {
         Error::Corrupt { offset, path: self.files.path(FileKind::Log), what }
     }
 
     /// The time entry that fits, and where its batch begins; checked against that batch.
-    pub(super) fn time_entry(
+    pub(crate) fn time_entry(
         &self,
         fits: impl Fn(TimeEntry) -> bool,
     ) -> Result<Option<(TimeEntry, u64)>, Error> {
@@ -329,7 +329,7 @@ impl Segment {
     }
 
     /// The largest timestamp, and the last offset of its batch; -1 for an empty segment.
-    pub(super) fn max(&self) -> Result<TimeEntry, Error> {
+    pub(crate) fn max(&self) -> Result<TimeEntry, Error> {
         if let Some(max) = self.max.get() {
             return Ok(*max);
         }
@@ -340,7 +340,7 @@ impl Segment {
 
     /// The largest timestamp of the batches that end before `upto`, and the last offset of its
     /// batch.
-    pub(super) fn max_before(&self, upto: Offset) -> Result<TimeEntry, Error> {
+    pub(crate) fn max_before(&self, upto: Offset) -> Result<TimeEntry, Error> {
         let known = self.time_entry(|entry| entry.offset < upto)?;
         let mut max = TimeEntry { timestamp: TimestampMs::NONE, offset: self.base() };
         let mut start = 0;
@@ -372,7 +372,7 @@ impl Segment {
     }
 
     /// The largest timestamp of the first batch; nothing for an empty segment.
-    pub(super) fn first_timestamp(&self) -> Result<Option<TimestampMs>, Error> {
+    pub(crate) fn first_timestamp(&self) -> Result<Option<TimestampMs>, Error> {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(Some(*first));
         }
@@ -387,7 +387,7 @@ impl Segment {
     }
 
     /// Truncates the log file durably at `position`, and the offset and time indexes with it.
-    pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<(), Error> {
+    pub(crate) fn truncate(&mut self, position: u64, end: Offset) -> Result<(), Error> {
         let file = self.files.log_for_writing().map_err(self.io())?;
         file.set_len(position).map_err(self.io())?;
         // This sync cannot wait for the next flush: later appends overwrite the old bytes, and a
@@ -414,7 +414,7 @@ impl Segment {
 
     /// Queues `bytes`, and first reserves disk space if it has run out: as much again as the segment
     /// has. Returns whether they were queued.
-    pub(super) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
+    pub(crate) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
         let is_deferred = file.can_defer(bytes.len() as u64) && self.files.has_ample_space();

@@ -1,7 +1,7 @@
 //! What tiering asks of the local files. The log itself knows nothing of the remote tier.
 
-use super::error::Error;
-use super::segments::Segments;
+use super::list::Segments;
+use crate::error::Error;
 use purlin_base::types::{Offset, TimestampMs};
 
 /// Where an offset lies in the files.

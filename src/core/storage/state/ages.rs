@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 /// When a log has seen things, whatever their stamps say.
 #[derive(Debug, Default)]
-pub(super) struct Ages {
+pub(crate) struct Ages {
     started: OnceLock<TimestampMs>,
     /// The high watermark reached this offset before this elapsed time.
     reached: Mutex<Option<(Offset, i64)>>,
@@ -16,7 +16,7 @@ pub(super) struct Ages {
 
 impl Ages {
     /// When the process started: a lower bound for the times that it has noted.
-    pub(super) fn process_start(&self, clock: &dyn Clock) -> TimestampMs {
+    pub(crate) fn process_start(&self, clock: &dyn Clock) -> TimestampMs {
         let start = || TimestampMs(clock.now().0.saturating_sub(clock.monotonic_ms()));
         if clock.is_trusted() {
             *self.started.get_or_init(start)
@@ -28,7 +28,7 @@ impl Ages {
     /// An upper bound for the append time of a segment, which the committed offsets `later` follow. A stamp
     /// after `now` counts from when it was first seen, or it would hold retention up. That age is
     /// elapsed time, which is right whichever clock is wrong.
-    pub(super) fn appended(
+    pub(crate) fn appended(
         &self,
         clock: &dyn Clock,
         now: TimestampMs,

@@ -23,7 +23,7 @@ impl Progress {
         self.upto
     }
 
-    pub(super) fn is_hint(&self) -> bool {
+    pub(crate) fn is_hint(&self) -> bool {
         self.is_hint
     }
 
@@ -32,19 +32,19 @@ impl Progress {
         self.expiries
     }
 
-    pub(super) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
+    pub(crate) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
         self.expiring.due(now).map(|due| due.min(self.upto))
     }
 
-    pub(super) fn restore(&mut self, offset: Offset, end: Offset) {
+    pub(crate) fn restore(&mut self, offset: Offset, end: Offset) {
         (self.upto, self.is_hint) = (if offset <= end { offset } else { Offset::ZERO }, true);
     }
 
-    pub(super) fn end_round(&mut self, upto: Offset, expiring: Expiring) {
+    pub(crate) fn end_round(&mut self, upto: Offset, expiring: Expiring) {
         (self.upto, self.is_hint, self.expiring) = (upto, false, expiring);
     }
 
-    pub(super) fn note_expiry(&mut self, tombstones_below: Offset) {
+    pub(crate) fn note_expiry(&mut self, tombstones_below: Offset) {
         self.expiries += 1;
         self.tombstones_removed_below = self.tombstones_removed_below.max(tombstones_below);
     }
@@ -70,7 +70,7 @@ impl Progress {
     }
 
     /// Where the next round finds records that no round has seen.
-    pub(super) fn first_dirty(&self, log_start: Offset) -> Offset {
+    pub(crate) fn first_dirty(&self, log_start: Offset) -> Offset {
         self.upto.max(log_start)
     }
 }

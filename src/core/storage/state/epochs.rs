@@ -7,13 +7,13 @@
 //! Invariant: entries grow strictly in epoch and in start offset, but for the last, which may
 //! begin where the log ends.
 
-use super::checkpoint::{encode_rows, parse_rows};
+use crate::checkpoint::{encode_rows, parse_rows};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
 
 /// The file's name.
-pub(super) const FILE: &str = "leader-epoch-checkpoint";
+pub(crate) const FILE: &str = "leader-epoch-checkpoint";
 
 /// The epoch at `offset`, by entries in order.
 fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
@@ -22,7 +22,7 @@ fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderE
 }
 
 /// The epoch that a batch must have. The entries begin at the log start, which may lie inside it.
-pub(super) fn epoch_of(
+pub(crate) fn epoch_of(
     entries: &[(LeaderEpoch, Offset)],
     batch: &BatchHeader,
 ) -> Option<LeaderEpoch> {
@@ -30,13 +30,13 @@ pub(super) fn epoch_of(
 }
 
 /// Whether the batch has another epoch than the entries say.
-pub(super) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
+pub(crate) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
     batch.leader_epoch != LeaderEpoch::NONE
         && epoch_of(entries, batch).is_some_and(|epoch| epoch != batch.leader_epoch)
 }
 
 /// Whether `successor` shows that only the epoch field of a foreign batch is corrupt.
-pub(super) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
+pub(crate) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
     successor
         .is_some_and(|header| epoch_at(entries, header.base_offset) == Some(header.leader_epoch))
 }
@@ -46,7 +46,7 @@ pub(super) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<Batch
 pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
     /// Whether the file is older than the entries.
-    pub(super) dirty: bool,
+    pub(crate) dirty: bool,
     /// Below this offset the file is right.
     unsaved_from: Option<Offset>,
     /// Counts the changes, so that one during a write is noticed.
@@ -55,7 +55,7 @@ pub struct Epochs {
 
 impl Epochs {
     /// Reads the file's text. `None` when it is malformed or not in order.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let rows = parse_rows(text)?;
         let mut epochs = Self::default();
         for row in rows {
@@ -70,17 +70,17 @@ impl Epochs {
     }
 
     /// Where the batches have to be read at recovery, since the file may be wrong from there on.
-    pub(super) fn unsaved_from(&self) -> Option<Offset> {
+    pub(crate) fn unsaved_from(&self) -> Option<Offset> {
         self.unsaved_from
     }
 
     /// What tells these entries from earlier and later ones.
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.changes
     }
 
     /// The file now holds the entries of this version.
-    pub(super) fn saved(&mut self, version: u64) {
+    pub(crate) fn saved(&mut self, version: u64) {
         if version == self.changes {
             self.dirty = false;
             self.unsaved_from = None;
@@ -98,21 +98,21 @@ impl Epochs {
     }
 
     /// The file's text.
-    pub(super) fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         encode_rows(self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Where the oldest epoch that is known begins.
-    pub(super) fn first_start(&self) -> Option<Offset> {
+    pub(crate) fn first_start(&self) -> Option<Offset> {
         self.entries.first().map(|(_, start)| *start)
     }
 
     /// Adds the entries of `later`, which follow those that are here.
-    pub(super) fn continue_with(&mut self, later: &Self) {
+    pub(crate) fn continue_with(&mut self, later: &Self) {
         let dirty = self.dirty;
         let unsaved_from = self.unsaved_from;
         for (epoch, start) in &later.entries {
@@ -143,7 +143,7 @@ impl Epochs {
     }
 
     /// Records that `epoch` holds `offsets`, as repaired batches show.
-    pub(super) fn learn(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
+    pub(crate) fn learn(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
         let start = offsets.start;
         if !epoch.is_known()
             || matches!(self.between(start, offsets.end)[..], [known] if known.0 == epoch && known.1 <= start)
@@ -168,7 +168,7 @@ impl Epochs {
     }
 
     /// What [`Self::epoch_for`] says of the offsets from one to another: each epoch with its start.
-    pub(super) fn between(&self, from: Offset, upto: Offset) -> Vec<(LeaderEpoch, Offset)> {
+    pub(crate) fn between(&self, from: Offset, upto: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let first = self.entries.partition_point(|entry| entry.1 <= from).saturating_sub(1);
         let later = self.entries.iter().skip(first);
         later.take_while(|entry| entry.1 < upto).copied().collect()
@@ -176,7 +176,7 @@ impl Epochs {
 
     /// Where `epoch` ended: the largest epoch up to it, and the offset at which the next began.
     /// Both unknown when `epoch` is unknown or newer than all.
-    pub(super) fn end_offset(&self, epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Offset) {
+    pub(crate) fn end_offset(&self, epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Offset) {
         let later = self.entries.partition_point(|entry| entry.0 <= epoch);
         let before = later.checked_sub(1).and_then(|index| self.entries.get(index));
         match (before, self.entries.get(later)) {
@@ -195,7 +195,7 @@ impl Epochs {
     }
 
     /// Forgets what began at `end` or later.
-    pub(super) fn truncate_from_end(&mut self, end: Offset) {
+    pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         if Mutant::EpochsNotRolledBack.is_active() {
             return;
         }
@@ -208,7 +208,7 @@ impl Epochs {
     /// Forgets what ended before `start`; the epoch that holds it now begins there. So does the first
     /// that is known, if that is later: compaction leaves a batch of each epoch, so what it took from
     /// the log's start was of this one.
-    pub(super) fn truncate_from_start(&mut self, start: Offset) {
+    pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let later = self.entries.partition_point(|entry| entry.1 <= start);
         if later > 1 {
             self.entries.drain(..later - 1);
@@ -224,7 +224,7 @@ impl Epochs {
     }
 
     /// Leaves the file as it is where it says the same already.
-    pub(super) fn spare_the_file(&mut self, in_file: &Self) {
+    pub(crate) fn spare_the_file(&mut self, in_file: &Self) {
         if self.entries == in_file.entries {
             self.dirty = in_file.dirty;
             self.unsaved_from = in_file.unsaved_from;
@@ -241,7 +241,7 @@ impl Epochs {
     }
 
     /// Forgets everything; the log then begins at `offset`.
-    pub(super) fn clear(&mut self, offset: Offset) {
+    pub(crate) fn clear(&mut self, offset: Offset) {
         self.entries.clear();
         self.changed_from(offset);
     }

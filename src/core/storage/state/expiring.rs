@@ -16,7 +16,7 @@ pub(crate) struct Expiring {
 }
 
 impl Expiring {
-    pub(super) fn note(&mut self, at: TimestampMs, upto: Offset) {
+    pub(crate) fn note(&mut self, at: TimestampMs, upto: Offset) {
         let known = self.times.entry(at).or_insert(upto);
         *known = upto.max(*known);
         if self.times.len() > EXPIRY_TIMES_MAX {
@@ -26,7 +26,7 @@ impl Expiring {
     }
 
     /// Notes a kept tombstone, whose batch had the delete horizon `at` before this round.
-    pub(super) fn note_tombstone(&mut self, at: TimestampMs, offset: Offset) {
+    pub(crate) fn note_tombstone(&mut self, at: TimestampMs, offset: Offset) {
         let is_full = self.tombstones.len() >= EXPIRY_TIMES_MAX;
         match self.tombstones.last_mut() {
             Some((time, range)) if is_full || *time == at => range.end = offset.next(),
@@ -35,13 +35,13 @@ impl Expiring {
     }
 
     /// An offset up to `horizon` above all kept tombstones that are below `horizon`.
-    pub(super) fn tombstones_below(&self, horizon: Offset) -> Offset {
+    pub(crate) fn tombstones_below(&self, horizon: Offset) -> Offset {
         let last = self.tombstones.iter().rfind(|(_, range)| range.start < horizon);
         last.map_or(Offset::ZERO, |(_, range)| range.end.min(horizon))
     }
 
     /// The offset after the last batch whose delete horizon has passed.
-    pub(super) fn due(&self, now: TimestampMs) -> Option<Offset> {
+    pub(crate) fn due(&self, now: TimestampMs) -> Option<Offset> {
         self.times.range(..=now).map(|(_, upto)| *upto).max()
     }
 }

@@ -8,36 +8,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counts one log's truncations, repairs and replaced segments.
 #[derive(Debug, Default)]
-pub(super) struct Moves(Arc<AtomicU64>);
+pub(crate) struct Moves(Arc<AtomicU64>);
 
 /// The count at one moment.
 #[derive(Debug, Clone)]
-pub(super) struct MoveWatch {
+pub(crate) struct MoveWatch {
     count: Arc<AtomicU64>,
     seen: u64,
 }
 
 impl Moves {
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(super) fn watch(&self) -> MoveWatch {
+    pub(crate) fn watch(&self) -> MoveWatch {
         MoveWatch { count: Arc::clone(&self.0), seen: self.0.load(Ordering::Acquire) }
     }
 }
 
 impl MoveWatch {
-    pub(super) fn has_moved(&self) -> bool {
+    pub(crate) fn has_moved(&self) -> bool {
         self.count.load(Ordering::Acquire) != self.seen
     }
 
-    pub(super) fn seen(&self) -> u64 {
+    pub(crate) fn seen(&self) -> u64 {
         self.seen
     }
 
     /// Whether both saw the same segments.
-    pub(super) fn agrees_with(&self, other: &Self) -> bool {
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.count, &other.count) && self.seen == other.seen
     }
 }

@@ -35,29 +35,29 @@ const WINDOWS_REMEMBERED: u64 = 4;
 const STEP_BYTES: u64 = 1024 * 1024;
 
 /// The steps of a file that end between two positions.
-pub(super) fn whole_steps(from: u64, upto: u64) -> Range<u64> {
+pub(crate) fn whole_steps(from: u64, upto: u64) -> Range<u64> {
     from - from % STEP_BYTES..upto - upto % STEP_BYTES
 }
 
 /// Whether a piece was written or read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(crate) enum Access {
     Written,
     Read,
 }
 
 /// A piece of a log file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Span<F> {
-    pub(super) file: F,
+pub(crate) struct Span<F> {
+    pub(crate) file: F,
     /// The first offset of the segment.
-    pub(super) base: Offset,
-    pub(super) bytes: Range<u64>,
+    pub(crate) base: Offset,
+    pub(crate) bytes: Range<u64>,
 }
 
 /// Who reads from one log's files. Times are bytes that have passed the window.
 #[derive(Debug, Default)]
-pub(super) struct Readers {
+pub(crate) struct Readers {
     reads: Mutex<Reads>,
     /// Bytes that are yet to be written through the page cache for them.
     cached_bytes_left: AtomicU64,
@@ -74,12 +74,12 @@ struct Reads {
 
 impl Readers {
     /// A reader was behind the tail cache.
-    pub(super) fn note_read(&self) {
+    pub(crate) fn note_read(&self) {
         self.cached_bytes_left.store(CACHED_AFTER_READ_BYTES, Ordering::Relaxed);
     }
 
     /// Counts appended bytes. Returns whether a reader is likely to ask the file for them.
-    pub(super) fn note_write(&self, bytes: u64) -> bool {
+    pub(crate) fn note_write(&self, bytes: u64) -> bool {
         let spend = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
         self.cached_bytes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
@@ -125,23 +125,23 @@ struct State<F> {
 
 /// What was written to and read from all logs of a data directory last.
 #[derive(Debug)]
-pub(super) struct PageWindow<F> {
+pub(crate) struct PageWindow<F> {
     state: Mutex<State<F>>,
     bytes_max: u64,
 }
 
 impl<F: Clone> PageWindow<F> {
-    pub(super) fn new(bytes_max: u64) -> Self {
+    pub(crate) fn new(bytes_max: u64) -> Self {
         let state = State { recent: VecDeque::new(), passed_bytes: 0 };
         Self { state: Mutex::new(state), bytes_max }
     }
 
-    pub(super) fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.bytes_max < u64::MAX
     }
 
     /// Takes note of a piece. Gives those whose pages nobody is likely to want now.
-    pub(super) fn pass(
+    pub(crate) fn pass(
         &self,
         piece: Span<F>,
         access: Access,

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 const LINEAR_SEARCH_MAX: usize = 4;
 
 /// Most reads at the end of a log find one batch.
-pub(super) type Batches = SmallVec<Bytes, 1>;
+pub(crate) type Batches = SmallVec<Bytes, 1>;
 
 #[derive(Debug)]
 struct Chunk {
@@ -28,13 +28,13 @@ struct Chunk {
 
 /// The recent batches of one log.
 #[derive(Debug, Default)]
-pub(super) struct Tail(Mutex<VecDeque<Chunk>>);
+pub(crate) struct Tail(Mutex<VecDeque<Chunk>>);
 
 impl Tail {
     /// The batches from the one that holds `from`, while they end before `upto` and fit into
     /// `bytes_max`; the first is taken whatever its size if `at_least_one`. `None` when the cache
     /// does not reach back to `from`.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         from: Offset,
         upto: Offset,
@@ -70,7 +70,7 @@ impl Tail {
     }
 
     /// Drops what begins at `end` or later.
-    pub(super) fn truncate(&self, end: Offset) {
+    pub(crate) fn truncate(&self, end: Offset) {
         let mut chunks = self.0.lock();
         while chunks.back().is_some_and(|chunk| chunk.last >= end) {
             chunks.pop_back();
@@ -78,7 +78,7 @@ impl Tail {
     }
 
     /// Drops what ends before `start`.
-    pub(super) fn drop_before(&self, start: Offset) {
+    pub(crate) fn drop_before(&self, start: Offset) {
         let mut chunks = self.0.lock();
         while chunks.front().is_some_and(|chunk| chunk.last < start) {
             chunks.pop_front();
@@ -139,7 +139,7 @@ impl Queue {
 
 /// What all tails of a data directory may hold together.
 #[derive(Debug)]
-pub(super) struct TailBudget {
+pub(crate) struct TailBudget {
     queue: Mutex<Queue>,
     bytes_max: usize,
 }
@@ -148,17 +148,17 @@ pub(super) struct TailBudget {
 const OVERHEAD_BYTES: usize = 128;
 
 impl TailBudget {
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self { queue: Mutex::default(), bytes_max }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.queue.lock().bytes
     }
 
     /// Adds one appended batch to its log's tail, and drops the oldest of all logs where the
     /// budget asks for it.
-    pub(super) fn push(&self, log: &Arc<Tail>, base: Offset, last: Offset, bytes: Bytes) {
+    pub(crate) fn push(&self, log: &Arc<Tail>, base: Offset, last: Offset, bytes: Bytes) {
         let cost = bytes.len() + OVERHEAD_BYTES;
         if cost > self.bytes_max {
             // The run must stay gapless.
@@ -170,7 +170,7 @@ impl TailBudget {
     }
 
     /// Counts memory that the latest batches hold beyond their own bytes, until they have left.
-    pub(super) fn charge(&self, bytes: usize) {
+    pub(crate) fn charge(&self, bytes: usize) {
         self.enqueue(Pushed {
             log: Weak::new(),
             last: Offset::NONE,
@@ -194,7 +194,7 @@ impl TailBudget {
     }
 
     /// Drops the batches that were there at the previous call.
-    pub(super) fn age(&self) {
+    pub(crate) fn age(&self) {
         loop {
             // One at a time, since every append needs this lock.
             let mut queue = self.queue.lock();

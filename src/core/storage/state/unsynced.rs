@@ -9,7 +9,7 @@ use purlin_base::types::Offset;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(super) struct Unsynced {
+pub(crate) struct Unsynced {
     /// The bytes that were appended since the last flush began.
     bytes: u64,
     files: Vec<Arc<dyn DiskFile>>,
@@ -24,62 +24,62 @@ pub(super) struct Unsynced {
 }
 
 /// What a flush has taken over.
-pub(super) struct Taken {
-    pub(super) bytes: u64,
-    pub(super) epochs: bool,
-    pub(super) names: bool,
+pub(crate) struct Taken {
+    pub(crate) bytes: u64,
+    pub(crate) epochs: bool,
+    pub(crate) names: bool,
 }
 
 impl Unsynced {
-    pub(super) fn note_append(&mut self, bytes: usize) {
+    pub(crate) fn note_append(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
     }
 
-    pub(super) fn note_files(&mut self, files: impl IntoIterator<Item = Arc<dyn DiskFile>>) {
+    pub(crate) fn note_files(&mut self, files: impl IntoIterator<Item = Arc<dyn DiskFile>>) {
         self.files.extend(files);
     }
 
-    pub(super) fn note_epoch(&mut self) {
+    pub(crate) fn note_epoch(&mut self) {
         self.epochs = true;
     }
 
-    pub(super) fn note_names(&mut self) {
+    pub(crate) fn note_names(&mut self) {
         self.names = true;
     }
 
-    pub(super) fn note_rewrite(&mut self) {
+    pub(crate) fn note_rewrite(&mut self) {
         self.rewrite = true;
     }
 
     /// Drops the files that await a sync, because they were deleted.
-    pub(super) fn forget_files(&mut self) {
+    pub(crate) fn forget_files(&mut self) {
         self.files.clear();
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub(super) fn has_names(&self) -> bool {
+    pub(crate) fn has_names(&self) -> bool {
         self.names
     }
 
-    pub(super) fn has_files_or_names(&self) -> bool {
+    pub(crate) fn has_files_or_names(&self) -> bool {
         self.names || !self.files.is_empty()
     }
 
     /// The appended bytes, if an entry in the write-ahead log would cover every change.
-    pub(super) fn only_appends(&self) -> Option<u64> {
+    pub(crate) fn only_appends(&self) -> Option<u64> {
         (!self.rewrite && !self.has_files_or_names()).then_some(self.bytes)
     }
 
     /// For a flush that syncs the segments too.
-    pub(super) fn take_files(&mut self) -> Vec<Arc<dyn DiskFile>> {
+    pub(crate) fn take_files(&mut self) -> Vec<Arc<dyn DiskFile>> {
         self.rewrite = false;
         std::mem::take(&mut self.files)
     }
 
-    pub(super) fn begin_flush(&mut self, end: Offset) -> Taken {
+    pub(crate) fn begin_flush(&mut self, end: Offset) -> Taken {
         purlin_base::dev_assert!(
             self.in_flight.is_none() && self.files.is_empty() && !self.rewrite
         );
@@ -89,21 +89,21 @@ impl Unsynced {
     }
 
     /// Undoes [`Self::begin_flush`], for a flush of nothing but appends.
-    pub(super) fn abandon_flush(&mut self, bytes: u64, epochs: bool) {
+    pub(crate) fn abandon_flush(&mut self, bytes: u64, epochs: bool) {
         self.in_flight = None;
         self.bytes += bytes;
         self.epochs |= epochs;
     }
 
-    pub(super) fn in_flight(&self) -> Option<Offset> {
+    pub(crate) fn in_flight(&self) -> Option<Offset> {
         self.in_flight
     }
 
-    pub(super) fn truncate(&mut self, end: Offset) {
+    pub(crate) fn truncate(&mut self, end: Offset) {
         self.in_flight = self.in_flight.map(|offset| offset.min(end));
     }
 
-    pub(super) fn end_flush(&mut self) -> Option<Offset> {
+    pub(crate) fn end_flush(&mut self) -> Option<Offset> {
         self.in_flight.take()
     }
 }

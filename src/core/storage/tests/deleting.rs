@@ -89,11 +89,11 @@ fn a_removed_segment_is_there_until_its_last_reader_is_done() {
     assert_eq!(BatchIter::new(&read).next().expect("one").expect("whole").0.base_offset, Offset(0));
 
     // A large one then goes piece by piece.
-    let large = 4 * crate::removed::REMOVED_PIECE_BYTES;
+    let large = 4 * crate::directory::removed::REMOVED_PIECE_BYTES;
     file.set_len(large).expect("longer");
     drop(plan);
     let begun = std::time::Instant::now();
-    while file.len().expect("open") > crate::removed::REMOVED_PIECE_BYTES {
+    while file.len().expect("open") > crate::directory::removed::REMOVED_PIECE_BYTES {
         assert!(begun.elapsed().as_secs() < 30, "nobody cuts it");
         std::thread::yield_now();
     }

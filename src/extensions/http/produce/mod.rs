@@ -18,13 +18,12 @@ mod plan;
 mod producers;
 mod records;
 mod target;
-mod topics;
 mod write_queues;
 
+pub use crate::topics::{Fault, TopicRules, Topics};
 pub(crate) use key::Key;
 pub(crate) use records::Records;
 pub(crate) use target::{Outcome, Target};
-pub use topics::{Fault, TopicRules, Topics};
 
 use crate::{Call, Error, Response, json};
 use headers::Carried;

@@ -8,7 +8,7 @@ use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
-use purlin_client_core::group::coordinator::Coordinator;
+use purlin_client_core::coordinator::Coordinator;
 use purlin_client_core::receipts::Source;
 use purlin_client_core::{Cluster, Error};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that could
 //! not be listed.
 
-use super::api::{State, TopicRow};
+use super::{State, TopicRow};
 use crate::limits::FAILING_MS;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::text::shell_word;
@@ -23,7 +23,7 @@ const NAMED_MAX: usize = 10;
 pub const GAP_SEPARATOR: &str = " | ";
 
 /// Its cause holds no value: whoever may list ACLs can tell whether there is an authorizer.
-pub(super) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
+pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
 const KINDS: [&str; 11] = [
     "topic",
@@ -65,7 +65,7 @@ pub struct Item {
 }
 
 impl Item {
-    pub(super) fn new(state: ItemState, name: impl Into<String>, cause: impl Into<String>) -> Self {
+    pub(crate) fn new(state: ItemState, name: impl Into<String>, cause: impl Into<String>) -> Self {
         Self {
             state,
             name: name.into(),
@@ -75,20 +75,20 @@ impl Item {
         }
     }
 
-    pub(super) fn equal(name: impl Into<String>) -> Self {
+    pub(crate) fn equal(name: impl Into<String>) -> Self {
         Self::new(ItemState::Equal, name, "")
     }
 
-    pub(super) fn left_out(name: impl Into<String>, cause: impl Into<String>) -> Self {
+    pub(crate) fn left_out(name: impl Into<String>, cause: impl Into<String>) -> Self {
         Self::new(ItemState::LeftOut, name, cause)
     }
 
-    pub(super) fn noted(name: impl Into<String>, cause: impl Into<String>) -> Self {
+    pub(crate) fn noted(name: impl Into<String>, cause: impl Into<String>) -> Self {
         Self::new(ItemState::Noted, name, cause)
     }
 
     /// An item that has the name of its topic.
-    pub(super) fn of_topic(
+    pub(crate) fn of_topic(
         state: ItemState,
         kind: &str,
         topic: &str,
@@ -97,12 +97,12 @@ impl Item {
         Self::new(state, format!("{kind}:{topic}"), cause).within([topic])
     }
 
-    pub(super) fn within<'a>(self, topics: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(crate) fn within<'a>(self, topics: impl IntoIterator<Item = &'a str>) -> Self {
         Self { topics: topics.into_iter().map(str::to_owned).collect(), ..self }
     }
 
     /// For a gap with which a promotion cannot work.
-    pub(super) fn firm(self) -> Self {
+    pub(crate) fn firm(self) -> Self {
         Self { is_waivable: false, ..self }
     }
 
@@ -115,7 +115,7 @@ impl Item {
     }
 
     /// The records of a topic that is not cut over.
-    pub(super) fn of_records(topic: &TopicRow) -> Self {
+    pub(crate) fn of_records(topic: &TopicRow) -> Self {
         let problem = topic
             .partitions
             .iter()
@@ -162,13 +162,13 @@ pub fn check_waiver(text: &str) -> Result<String, String> {
 }
 
 /// Names, each of which may also be a pattern.
-pub(super) struct Names {
+pub(crate) struct Names {
     exact: BTreeSet<String>,
     patterns: Vec<glob::Pattern>,
 }
 
 impl Names {
-    pub(super) fn new(texts: &[String]) -> Self {
+    pub(crate) fn new(texts: &[String]) -> Self {
         let patterns = texts.iter().filter(|text| text.contains(['*', '?', '[']));
         Self {
             exact: texts.iter().cloned().collect_tree(),
@@ -176,12 +176,12 @@ impl Names {
         }
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.exact.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
     /// No names stand for all.
-    pub(super) fn selects(&self, name: &str) -> bool {
+    pub(crate) fn selects(&self, name: &str) -> bool {
         self.exact.is_empty() || self.has(name)
     }
 }
@@ -208,11 +208,11 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub(super) fn of<'a>(items: impl IntoIterator<Item = &'a Item>, scope: &Scope) -> Self {
+    pub(crate) fn of<'a>(items: impl IntoIterator<Item = &'a Item>, scope: &Scope) -> Self {
         Self::default().and(items, scope)
     }
 
-    pub(super) fn and<'a>(
+    pub(crate) fn and<'a>(
         mut self,
         items: impl IntoIterator<Item = &'a Item>,
         scope: &Scope,
@@ -240,7 +240,7 @@ impl Readiness {
     }
 
     /// For those who may describe the cluster, but perhaps not its configs.
-    pub(super) fn without_values(mut self) -> Self {
+    pub(crate) fn without_values(mut self) -> Self {
         let valued =
             self.items.iter_mut().filter(|finding| matches!(finding.kind(), "setting" | "quota"));
         for item in valued.filter(|finding| finding.name != AUTHORIZER_ITEM) {
@@ -255,7 +255,7 @@ impl Readiness {
     }
 
     /// Why a planned step must not go on, if an item is in the state `mildest` or a worse one.
-    pub(super) fn refusal(&self, mirror: &str, mildest: ItemState) -> Option<String> {
+    pub(crate) fn refusal(&self, mirror: &str, mildest: ItemState) -> Option<String> {
         let gaps = Vec::from_iter(self.items.iter().filter(|finding| finding.state <= mildest));
         let named = &gaps[..gaps.len().min(NAMED_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
@@ -277,7 +277,7 @@ pub fn how_to_waive<'a>(mirror: &str, gaps: impl IntoIterator<Item = &'a Item>) 
 }
 
 /// Joins the first names for a message, and counts the rest.
-pub(super) fn abridged(names: &[String]) -> String {
+pub(crate) fn abridged(names: &[String]) -> String {
     const LISTED_MAX: usize = 50;
     let more = names.len().saturating_sub(LISTED_MAX);
     names[..names.len() - more].join(", ")

@@ -1,6 +1,8 @@
 //! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
 
-pub use super::items::{
+pub(crate) mod items;
+
+pub use super::api::items::{
     GAP_SEPARATOR, Item, ItemState, Readiness, Scope, check_waiver, how_to_waive,
 };
 pub use purlin_metadata::state::mirror::{Login, Settings};

@@ -1,24 +1,26 @@
 //! The old source's part in a failback: it truncates its topics, and mirrors them back.
 
-use super::access::Preview;
-use super::api::Command;
-use super::commands::{add, admit, settled_ends};
-use super::error::{Error, Result, fail};
-use super::node::Task;
-use super::site::{Split, TopicOffsets, Truncation};
-use super::source::{Source, Topics};
-use super::{calls, compare, memberships, readiness, report, status};
+use super::{add, admit, report, settled_ends};
+use crate::api::Command;
+use crate::error::{Error, Result, fail};
+use crate::node::{Task, calls};
+use crate::records::compare;
+use crate::site::{Split, TopicOffsets, Truncation};
+use crate::source::{Source, Topics};
+use crate::sync::access::Preview;
+use crate::sync::memberships;
+use crate::{readiness, status};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
 use purlin_base::types::tier::Pointer;
-use purlin_broker::tiering::{self, Tiering};
 use purlin_client_core::bulk::concurrently;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
     Mirror, Notes, PartitionId, Return, Sheet, Step, splits_tier,
 };
+use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -89,7 +91,7 @@ fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation
 }
 
 /// What [`run`] would do now, while the topics may still be written.
-pub(super) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
+pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let image = task.node.image();
     let topics =
         Vec::from_iter(split.forks.iter().filter_map(|(id, _)| image.topic_by_id(*id).cloned()));
@@ -130,7 +132,7 @@ fn check(
 }
 
 /// Returns the partitions that are copied afresh.
-pub(super) async fn run(
+pub(crate) async fn run(
     task: &Task,
     source: &Source,
     split: &Split,
@@ -252,7 +254,7 @@ async fn in_bucket<T: Send + 'static, F>(
     work: impl FnOnce(Arc<Tiering>) -> F,
 ) -> Result<T>
 where
-    F: Future<Output = Result<T, tiering::Error>> + Send + 'static,
+    F: Future<Output = Result<T, purlin_tiering::Error>> + Send + 'static,
 {
     let stopped = || Error("the node is starting or stopping".to_owned());
     let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;

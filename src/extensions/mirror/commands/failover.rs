@@ -1,14 +1,14 @@
 //! Records what a failover leaves behind, so that `purlin mirror describe` can show it later.
 
-use super::error::Result;
-use super::items::{Item, ItemState, Names};
-use super::node::Task;
-use super::readiness::{notes, rewrite, scope};
-use super::status;
+use crate::api::items::{Item, ItemState, Names};
+use crate::error::Result;
+use crate::node::Task;
+use crate::readiness::{notes, rewrite, scope};
+use crate::status;
 use purlin_metadata::state::mirror::{Intake, Sheet};
 
 /// Stores what a failover of these topics leaves behind.
-pub(super) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
+pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
     if mirror.intake == Intake::Closed {
@@ -30,7 +30,7 @@ pub(super) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
     }
     // While other topics are mirrored, the gaps that concern all of them can still be closed.
     let stays = |gap: &&Item| {
-        gap.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
+        gap.name != crate::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
     };
     new.extend(
         list.with(ItemState::LeftOut)

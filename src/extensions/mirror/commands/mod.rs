@@ -1,12 +1,19 @@
 //! Authorises and serves the requests of `purlin mirror`.
 
+pub(crate) mod failback;
+pub(crate) mod failover;
+pub(crate) mod report;
+pub(crate) mod sizes;
+
 use super::api::{Command, ItemState, Lineage, Report, Request, Update};
-use super::calls::{self, Call};
 use super::error::{Error, Result, fail};
+use super::node::calls::{self, Call};
 use super::node::{Node, Task, on_thread};
+use super::records::verify;
 use super::source::Source;
-use super::topics::SourceTopics;
-use super::{failback, failover, fence, readiness, report, schemas, site, sizes, status, verify};
+use super::sync::schemas;
+use super::sync::topics::SourceTopics;
+use super::{fence, readiness, site, status};
 use crate::limits::{
     COMMAND_TIMEOUT, NAME_BYTES_MAX, ROUND_INTERVAL, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
 };

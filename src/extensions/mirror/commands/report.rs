@@ -1,16 +1,18 @@
 //! The migration report: what a mirror would copy, and what it would leave behind.
 
-use super::access::Preview;
-use super::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
-use super::error::Result;
-use super::groups::SourceGroups;
-use super::items::{Item, ItemState, Readiness, Scope, abridged};
-use super::node::Task;
-use super::readiness::or_gap;
-use super::source::Source;
-use super::topics::SourceTopics;
-use super::{access, batches, director, group_configs, schemas, source_sizes};
+use crate::api::items::{Item, ItemState, Readiness, Scope, abridged};
+use crate::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
+use crate::control::director;
+use crate::error::Result;
 use crate::limits::STALL_TIMEOUT;
+use crate::node::Task;
+use crate::readiness::or_gap;
+use crate::records::batches;
+use crate::source::{Source, source_sizes};
+use crate::sync::access::Preview;
+use crate::sync::groups::SourceGroups;
+use crate::sync::topics::SourceTopics;
+use crate::sync::{access, group_configs, schemas};
 use futures::StreamExt;
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
@@ -76,7 +78,7 @@ async fn preview(
 
 /// Refuses to turn a mirror around while the new one would have a gap, other than the `returning` topics
 /// being here. Returns the waivers of the old one, which go on applying.
-pub(super) async fn check_failback(
+pub(crate) async fn check_failback(
     task: &Task,
     source: &Source,
     source_topics: &SourceTopics,
@@ -104,7 +106,7 @@ pub(super) async fn check_failback(
     refusal.map_or(Ok(scope.waivers), crate::error::fail)
 }
 
-pub(super) async fn write(
+pub(crate) async fn write(
     task: &Task,
     source: &Source,
     source_topics: &SourceTopics,

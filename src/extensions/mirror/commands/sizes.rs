@@ -1,16 +1,16 @@
 //! How much of a topic lies beyond given offsets, for the plan of a failback.
 
-use super::calls::{self, Call};
-use super::error::{Error, Result, fail};
-use super::node::{Node, Task};
-use super::site::{Size, TopicOffsets};
+use crate::error::{Error, Result, fail};
+use crate::node::calls::{self, Call};
+use crate::node::{Node, Task};
+use crate::site::{Size, TopicOffsets};
 use futures::future::join_all;
 use purlin_base::types::Offset;
 use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
 /// Asks the leaders. Topics that do not exist are left out.
-pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
+pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
     let image = task.node.image();
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for (name, starts) in starts {
@@ -38,7 +38,7 @@ pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
 }
 
 /// For partitions that this node leads. May wait for the disk.
-pub(super) fn led(
+pub(crate) fn led(
     node: &Node,
     starts: Vec<(PartitionId, Offset)>,
 ) -> Result<Vec<(PartitionId, Size)>> {

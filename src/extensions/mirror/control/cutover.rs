@@ -1,17 +1,18 @@
 //! The steps after a cut-over or failback is decided. Each can be repeated.
 
-use super::api::{Command, Lineage};
-use super::error::{Result, fail};
-use super::node::Task;
-use super::source::Source;
-use super::{calls, groups, pauses, schemas};
+use super::pauses;
+use crate::api::{Command, Lineage};
+use crate::error::{Result, fail};
+use crate::node::{Task, calls};
+use crate::source::Source;
+use crate::sync::{groups, schemas};
 use purlin_base::types::TopicId;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Fork, Phase, Step};
 use std::collections::BTreeMap;
 
 /// Fails with what it waits for.
-pub(super) async fn advance(task: &Task) -> Result<()> {
+pub(crate) async fn advance(task: &Task) -> Result<()> {
     let ended = end(task).await;
     let released = schemas::release(task).await;
     let returning = task.topics_in(Phase::Returning);
@@ -86,7 +87,7 @@ async fn end(task: &Task) -> Result<()> {
 }
 
 /// Lets the source accept writes again for the topics in `phase`, after a promotion has failed.
-pub(super) async fn release(
+pub(crate) async fn release(
     task: &Task,
     source: &Source,
     lineages: &BTreeMap<TopicId, Lineage>,

@@ -1,16 +1,16 @@
 //! The controller's work for one mirror: rounds that copy all but the records, and cut-overs.
 
-use super::board::Duty;
-use super::error::{Result, fail};
-use super::items::Item;
-use super::late_writes;
-use super::node::Task;
-use super::readiness::{or_gap, publish};
-use super::source::Source;
-use super::status;
-use super::writers::Sightings;
-use super::{access, broker_settings, cutover, groups, quotas, schemas, topics};
+use super::cutover;
+use crate::api::items::Item;
+use crate::error::{Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
+use crate::node::Task;
+use crate::node::board::Duty;
+use crate::readiness::{or_gap, publish};
+use crate::source::Source;
+use crate::source::writers::Sightings;
+use crate::status;
+use crate::sync::{access, broker_settings, groups, late_writes, quotas, schemas, topics};
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, Mirror, Phase};
@@ -20,16 +20,16 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(50);
 
-pub(super) struct Director {
-    pub(super) task: Task,
+pub(crate) struct Director {
+    pub(crate) task: Task,
     /// Held during a round, so that it cannot overwrite what a promotion has read later.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(crate) turn: tokio::sync::Mutex<()>,
     /// Held while schemas are copied.
-    pub(super) registry: tokio::sync::Mutex<()>,
-    pub(super) sightings: RefCell<Sightings>,
+    pub(crate) registry: tokio::sync::Mutex<()>,
+    pub(crate) sightings: RefCell<Sightings>,
 }
 
-pub(super) async fn run(task: Task) {
+pub(crate) async fn run(task: Task) {
     task.board(|board| (board.problems, board.sections) = Default::default());
     let director = Director {
         task,
@@ -43,12 +43,12 @@ pub(super) async fn run(task: Task) {
         director.schema_rounds(),
         director.promotions(),
         director.endings(),
-        super::fence::pursue(&director.task)
+        crate::fence::pursue(&director.task)
     );
 }
 
 /// Waits for a whole round, and returns what it could not copy.
-pub(super) async fn sync_now(task: &Task) -> Result<Vec<String>> {
+pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     let asked = task.board(|board| {
         board.asked += 1;
         board.asked
@@ -76,7 +76,7 @@ pub(super) async fn sync_now(task: &Task) -> Result<Vec<String>> {
 }
 
 /// The kinds that a mirror only compares.
-pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let (settings, quotas) = futures::join!(
         Box::pin(broker_settings::compare(task, source)),
         Box::pin(quotas::compare(task, source))
@@ -218,7 +218,7 @@ impl Director {
         Ok(())
     }
 
-    pub(super) async fn copy_schemas(&self, source: &Source) -> Result<Vec<Item>> {
+    pub(crate) async fn copy_schemas(&self, source: &Source) -> Result<Vec<Item>> {
         let _turn = self.registry.lock().await;
         let (items, _) = schemas::copy(&self.task, source, false).await?;
         publish(&self.task, Duty::Schemas, items.clone()).await.map(|()| items)

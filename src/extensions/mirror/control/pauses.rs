@@ -3,9 +3,9 @@
 //! A copy deletes nothing while its source is gone. Without a pause, a failover after eight days would
 //! delete the only copy of every record.
 
-use super::error::Result;
-use super::node::Task;
-use super::topics;
+use crate::error::Result;
+use crate::node::Task;
+use crate::sync::topics;
 use purlin_base::types::TimestampMs;
 use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
 use purlin_base::types::retention::RetentionTime;
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// records of its source. It has to precede the opening of the topics, and can be repeated.
 ///
 /// Returns the topics for which that was refused, with the causes. They must not be opened.
-pub(super) async fn record_outages(
+pub(crate) async fn record_outages(
     task: &Task,
     ending: &[Topic],
 ) -> Result<BTreeMap<String, String>> {

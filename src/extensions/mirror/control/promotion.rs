@@ -1,15 +1,17 @@
 //! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster see.
 
-use super::api::Command;
-use super::board::Duty;
+use super::cutover;
 use super::director::{self, Director};
-use super::error::{Result, fail};
-use super::items::{Item, ItemState, Names, Scope, abridged};
-use super::node::Task;
-use super::source::{Source, Topics, same_topic};
-use super::topics::SourceTopics;
-use super::{access, calls, cutover, groups, readiness, schemas, status, writers};
+use crate::api::Command;
+use crate::api::items::{Item, ItemState, Names, Scope, abridged};
+use crate::error::{Result, fail};
 use crate::limits::STILLNESS;
+use crate::node::board::Duty;
+use crate::node::{Task, calls};
+use crate::source::{Source, Topics, same_topic, writers};
+use crate::sync::topics::SourceTopics;
+use crate::sync::{access, groups, schemas};
+use crate::{readiness, status};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
 use purlin_base::types::TopicId;
@@ -22,7 +24,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Fails only if its decision may not be committed.
-pub(super) async fn run(director: &Director) -> Result<()> {
+pub(crate) async fn run(director: &Director) -> Result<()> {
     let task = &director.task;
     let source = match Source::of(task).await {
         Ok(source) => source,
@@ -273,7 +275,7 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, moved) = (total, RunningInstant::now());
             }
-            if super::pace::has_stalled(self.task, moved.elapsed(), is_failing).await {
+            if crate::records::pace::has_stalled(self.task, moved.elapsed(), is_failing).await {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"
                         .to_owned()

@@ -1,6 +1,6 @@
 //! What a mirror's threads on one node report about their work.
 
-use super::items::Item;
+use crate::api::items::Item;
 use purlin_base::types::LeaderEpoch;
 use purlin_metadata::state::mirror::{Checkpoint, PartitionId, Step};
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 /// One partition, as its copier sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Progress {
-    pub(super) epoch: LeaderEpoch,
-    pub(super) known: Checkpoint,
+pub(crate) struct Progress {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) known: Checkpoint,
     /// The source is known to continue the copy.
-    pub(super) is_current: bool,
-    pub(super) problem: Option<String>,
+    pub(crate) is_current: bool,
+    pub(crate) problem: Option<String>,
 }
 
 /// A part of the director's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Duty {
+pub(crate) enum Duty {
     Source,
     Topics,
     Configs,
@@ -31,30 +31,30 @@ pub(super) enum Duty {
 }
 
 /// Once the whole mirror is cut over, only the section `Duty::Watch` is kept current.
-pub(super) type Sections = BTreeMap<Duty, Arc<[Item]>>;
+pub(crate) type Sections = BTreeMap<Duty, Arc<[Item]>>;
 
 /// What a mirror's threads on one node have last reported.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Board {
-    pub(super) partitions: BTreeMap<PartitionId, Progress>,
-    pub(super) problems: BTreeMap<Duty, Vec<String>>,
-    pub(super) bytes: u64,
+pub(crate) struct Board {
+    pub(crate) partitions: BTreeMap<PartitionId, Progress>,
+    pub(crate) problems: BTreeMap<Duty, Vec<String>>,
+    pub(crate) bytes: u64,
     /// Requests for a round of the director, and how many of them are served.
-    pub(super) asked: u64,
-    pub(super) served: u64,
+    pub(crate) asked: u64,
+    pub(crate) served: u64,
     /// How many of the requests a round of schemas has served.
     #[serde(skip)]
-    pub(super) schemas_served: u64,
+    pub(crate) schemas_served: u64,
     #[serde(skip)]
-    pub(super) sections: Sections,
+    pub(crate) sections: Sections,
     /// A hash of each group's positions at the source, as of the last round that copied them all.
     #[serde(skip)]
-    pub(super) groups: Option<Arc<BTreeMap<String, u64>>>,
+    pub(crate) groups: Option<Arc<BTreeMap<String, u64>>>,
 }
 
 impl Board {
     /// The step that stores how far each partition has come.
-    pub(super) fn checkpoint(self) -> Step {
+    pub(crate) fn checkpoint(self) -> Step {
         let rows = self
             .partitions
             .into_iter()

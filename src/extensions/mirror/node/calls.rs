@@ -1,12 +1,12 @@
 //! The calls that nodes make to each other about a mirror.
 
-use super::api::{Readiness, Scope, Verification};
+use super::Task;
 use super::board::Board;
-use super::error::{Result, fail};
 use super::logs::End;
-use super::node::Task;
-use super::site::Size;
+use crate::api::{Readiness, Scope, Verification};
+use crate::error::{Result, fail};
 use crate::limits::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
+use crate::site::Size;
 use futures::future::join_all;
 use purlin_admin_api::positions::{CommittedOffset, SharePosition};
 use purlin_base::ordered::CollectTree as _;
@@ -22,15 +22,15 @@ use std::time::Duration;
 
 /// One group's positions, on their way to its coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Copy {
-    pub(super) group: String,
-    pub(super) offsets: Vec<CommittedOffset>,
-    pub(super) shares: Vec<SharePosition>,
-    pub(super) mode: CopyMode,
+pub(crate) struct Copy {
+    pub(crate) group: String,
+    pub(crate) offsets: Vec<CommittedOffset>,
+    pub(crate) shares: Vec<SharePosition>,
+    pub(crate) mode: CopyMode,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(crate) enum Call {
     Status(Reply<Board>),
     Sync(Reply<Vec<String>>),
     Ends {
@@ -50,7 +50,7 @@ type Reply<T> = purlin_rpc::Reply<Result<T>>;
 
 /// A call, after the name of its mirror.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Named(pub(super) String, pub(super) Call);
+pub(crate) struct Named(pub(crate) String, pub(crate) Call);
 
 impl Message for Named {
     const SERVICE: Service = Service::Mirror;
@@ -66,7 +66,7 @@ impl Message for Named {
 }
 
 /// Calls any node, also this one.
-pub(super) async fn call<T: DeserializeOwned>(
+pub(crate) async fn call<T: DeserializeOwned>(
     task: &Task,
     node: NodeId,
     call: impl FnOnce(Reply<T>) -> Call,
@@ -85,7 +85,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 
 /// The ends of the partitions whose leaders respond in the epochs that `topics` have. If it
 /// `aborts`, they first abort their open transactions.
-pub(super) async fn ends(
+pub(crate) async fn ends(
     task: &Task,
     topics: &[Topic],
     aborts: bool,

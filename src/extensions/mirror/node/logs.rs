@@ -1,7 +1,7 @@
 //! The mirrored logs that this node leads.
 
-use super::error::Result;
-use super::node::Node;
+use super::Node;
+use crate::error::Result;
 use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
@@ -16,16 +16,16 @@ use tokio::time::sleep;
 
 /// Where a log ends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct End {
-    pub(super) epoch: LeaderEpoch,
-    pub(super) committed: Offset,
+pub(crate) struct End {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) committed: Offset,
     /// Every record is committed.
-    pub(super) is_settled: bool,
+    pub(crate) is_settled: bool,
     /// The first offsets of the open transactions.
-    pub(super) open: Vec<Offset>,
+    pub(crate) open: Vec<Offset>,
 }
 
-pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
+pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
     let open =
         partition.producers()?.into_iter().filter(|producer| producer.transaction_start.is_some());
@@ -37,7 +37,7 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
 
 /// Waits until this node leads each partition, or knows that it will not. The metadata names a leader
 /// before that node has opened the log, or even heard of the topic. May wait for the disk.
-pub(super) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
+pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
     let leader =
         |(id, index): PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
     if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
@@ -65,7 +65,7 @@ pub(super) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
 }
 
 /// `None` unless this node leads in `epoch`. May wait for the disk.
-pub(super) fn end(
+pub(crate) fn end(
     node: &Node,
     (topic, index): PartitionId,
     epoch: LeaderEpoch,
@@ -90,7 +90,7 @@ pub(super) fn end(
 }
 
 /// Batches from either tier, with the aborted transactions among them.
-pub(super) async fn read(
+pub(crate) async fn read(
     partition: &Partition,
     offset: Offset,
     bytes_max: usize,

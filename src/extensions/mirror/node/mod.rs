@@ -1,9 +1,15 @@
 //! What the mirrors of one node share, and the handle through which one mirror uses it.
 
-use super::board::Board;
+pub(crate) mod board;
+pub(crate) mod calls;
+pub(crate) mod jobs;
+pub(crate) mod logs;
+pub(crate) mod paces;
+
 use super::error::{Error, Result};
-use super::jobs::Jobs;
-use super::paces::Paces;
+use super::node::board::Board;
+use super::node::jobs::Jobs;
+use super::node::paces::Paces;
 use crate::limits::JOBS_MAX;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
@@ -11,10 +17,10 @@ use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::TimestampMs;
 use purlin_broker::handles::Handles;
-use purlin_broker::tiering::Tiering;
 use purlin_metadata::Image;
 use purlin_metadata::state::mirror::{Change, Mirror, Phase, Step};
 use purlin_rpc::{Declined, Payload};
+use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;

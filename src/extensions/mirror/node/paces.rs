@@ -8,19 +8,19 @@ use tokio::time::Instant;
 
 /// By mirror.
 #[derive(Debug, Default)]
-pub(super) struct Paces(pub(super) Mutex<BTreeMap<String, Pace>>);
+pub(crate) struct Paces(pub(crate) Mutex<BTreeMap<String, Pace>>);
 
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// The count of applied metadata entries for which `limit` holds.
-    pub(super) applied: u64,
+    pub(crate) applied: u64,
     /// This node's bytes per second.
-    pub(super) limit: Option<(u64, Throttle)>,
-    pub(super) held_until: Option<Instant>,
+    pub(crate) limit: Option<(u64, Throttle)>,
+    pub(crate) held_until: Option<Instant>,
 }
 
 impl Paces {
-    pub(super) fn forget_deleted(&self, image: &Image) {
+    pub(crate) fn forget_deleted(&self, image: &Image) {
         self.0.lock().retain(|name, _| image.state().mirrors().get(name).is_some());
     }
 }

@@ -1,6 +1,6 @@
 //! Compares the positions that groups have here with those that the mirror has sent. Pure.
 
-use super::items::{Item, ItemState};
+use crate::api::items::{Item, ItemState};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{Offset, PartitionIndex};
@@ -8,15 +8,15 @@ use purlin_metadata::state::mirror::Notes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One group's committed offsets or start offsets, by topic and partition.
-pub(super) type Offsets<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
+pub(crate) type Offsets<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
 
-pub(super) fn name(group: &str) -> String {
+pub(crate) fn name(group: &str) -> String {
     format!("group:{group}")
 }
 
 /// One item for each topic in which the group does not follow. A group that is ahead here has either moved
 /// early or was rehearsed. Only running at the source tells those apart.
-pub(super) fn diverged(
+pub(crate) fn diverged(
     group: &str,
     sent: &Offsets<'_>,
     stored: &Offsets<'_>,
@@ -49,7 +49,7 @@ pub(super) fn diverged(
 }
 
 /// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
-pub(super) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
+pub(crate) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
     let pending =
         items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);
     let pending = BTreeSet::of(pending.map(|finding| finding.name.as_str()));

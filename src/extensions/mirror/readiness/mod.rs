@@ -1,13 +1,14 @@
 //! Keeps a mirror's list of items. The director has the current one in memory, and the metadata has the
 //! waivers and the gaps that have to outlast a controller.
 
+pub(crate) mod group_items;
+
+use super::api::items::{Item, ItemState, Readiness, Scope, check_waiver};
 use super::api::{State, TopicRow};
-use super::board::{Board, Duty};
-use super::calls::{self, Call};
 use super::error::{Error, Result, fail};
-use super::group_items;
-use super::items::{Item, ItemState, Readiness, Scope, check_waiver};
 use super::node::Task;
+use super::node::board::{Board, Duty};
+use super::node::calls::{self, Call};
 use super::source::Source;
 use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;

@@ -9,10 +9,10 @@ use purlin_base::types::Offset;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Digest {
-    pub(super) offset: Offset,
-    pub(super) key: Option<u64>,
-    pub(super) is_tombstone: bool,
+pub(crate) struct Digest {
+    pub(crate) offset: Offset,
+    pub(crate) key: Option<u64>,
+    pub(crate) is_tombstone: bool,
     contents: u64,
 }
 
@@ -20,7 +20,7 @@ fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
-pub(super) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
+pub(crate) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
     let header = BatchHeader::parse_checked(batch)?;
     let mut all = Vec::new();
     for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
@@ -42,7 +42,7 @@ pub(super) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
 }
 
 /// The batch without its records below `start`, which the source has deleted. `None` if none remain.
-pub(super) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, BatchError> {
+pub(crate) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     let mut builder = BatchBuilder::new(header.compression()?);
     let dropped = start.since(header.base_offset) as i32;
@@ -73,7 +73,7 @@ pub(super) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, B
 }
 
 /// `None` unless it is whole.
-pub(super) fn first(bytes: &Bytes) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
+pub(crate) fn first(bytes: &Bytes) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
     const MAGIC_AT: usize = 16;
     // An old message can be shorter than a batch's header.
     if let Some(&magic @ (0 | 1)) = bytes.get(MAGIC_AT) {

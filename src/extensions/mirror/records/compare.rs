@@ -4,11 +4,11 @@
 //! later record of its key.
 
 use super::batches::{self, Digest};
-use super::error::{Error, Result, fail};
-use super::node::Task;
-use super::source::{Source, same_topic};
-use super::{logs, pace};
+use super::pace;
+use crate::error::{Error, Result, fail};
 use crate::limits::STALL_TIMEOUT;
+use crate::node::{Task, logs};
+use crate::source::{Source, same_topic};
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::types::{NodeId, Offset, ProducerId};
@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 const UNMATCHED_KEYS_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Difference {
+pub(crate) enum Difference {
     #[error("the copy ends at offset {copy}, and the source at {theirs}")]
     End { copy: Offset, theirs: Offset },
     #[error("the records at offset {0} differ")]
@@ -43,7 +43,7 @@ pub(super) enum Difference {
 }
 
 /// `delete.retention.ms`, if the topic is compacted. A mirror sets both configs on its topics.
-pub(super) fn tombstone_ms(image: &Image, topic: &Topic) -> Option<i64> {
+pub(crate) fn tombstone_ms(image: &Image, topic: &Topic) -> Option<i64> {
     let config = image.topic_config(topic, NodeId::NONE, &Default::default());
     config.compact.then_some(config.delete_retention_ms)
 }
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
 
 /// Waits until the copy has reached the source's present end, and compares up to there. `progress`
 /// gets counts of equal records.
-pub(super) async fn partition(
+pub(crate) async fn partition(
     task: &Task,
     source: &Source,
     (id, index): PartitionId,
@@ -215,7 +215,7 @@ pub(super) async fn partition(
     let mut copy = link.fork(index).unwrap_or(own.end);
     let mut moved = RunningInstant::now();
     while copy != theirs.end {
-        if let Some(cause) = super::status::stop_of(task, (id, index)) {
+        if let Some(cause) = crate::status::stop_of(task, (id, index)) {
             return fail(cause);
         }
         if copy > theirs.end

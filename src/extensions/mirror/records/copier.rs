@@ -1,15 +1,15 @@
 //! Copies the partitions of one mirror that this node leads.
 
 use super::compare::{self, Difference};
-use super::error::Result;
 use super::fetcher::{self, Shared};
-use super::node::{Task, on_thread};
 use super::pace;
 use super::slot::Slot;
-use super::source::Source;
+use crate::error::Result;
 use crate::limits::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };
+use crate::node::{Task, on_thread};
+use crate::source::Source;
 use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt};
 use purlin_base::ordered::CollectTree as _;
@@ -34,7 +34,7 @@ struct Copier {
     fetching: RefCell<BTreeSet<NodeId>>,
 }
 
-pub(super) async fn run(task: Task) {
+pub(crate) async fn run(task: Task) {
     let shared = Shared { task, slots: RefCell::default(), fetch_bytes: Cell::new(1) };
     let copier = &Copier { shared, fetching: RefCell::default() };
     let (starts, started) = mpsc::channel(1);

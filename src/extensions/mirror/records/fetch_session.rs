@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 
 /// One partition of a request, by the source's name and id for its topic.
 #[derive(Clone, PartialEq)]
-pub(super) struct Wanted {
-    pub(super) topic: Str,
-    pub(super) topic_id: TopicId,
-    pub(super) row: FetchPartition,
+pub(crate) struct Wanted {
+    pub(crate) topic: Str,
+    pub(crate) topic_id: TopicId,
+    pub(crate) row: FetchPartition,
 }
 
 /// After a failed request, a new one takes its place.
 #[derive(Default)]
-pub(super) struct FetchSession {
+pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
     turn: usize,
@@ -25,7 +25,7 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    pub(super) fn request(
+    pub(crate) fn request(
         &mut self,
         wanted: BTreeMap<PartitionId, Wanted>,
         wait_ms: i32,
@@ -65,11 +65,11 @@ impl FetchSession {
     }
 
     /// The partitions that the last request covers.
-    pub(super) fn sent(&self) -> &BTreeMap<PartitionId, Wanted> {
+    pub(crate) fn sent(&self) -> &BTreeMap<PartitionId, Wanted> {
         &self.sent
     }
 
-    pub(super) fn responded(&mut self, id: i32) {
+    pub(crate) fn responded(&mut self, id: i32) {
         (self.id, self.turn) = (id, self.turn.wrapping_add(1));
         self.epoch = if id == 0 { 0 } else { self.epoch % i32::MAX + 1 };
     }

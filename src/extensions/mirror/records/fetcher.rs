@@ -1,13 +1,13 @@
 //! Fetches a mirror's partitions from one broker of the source.
 
-use super::error::{Result, fail};
 use super::fetch_session::{FetchSession, Wanted};
 use super::follower::{Effect, Fetched, Follower};
-use super::node::Task;
+use super::pace;
 use super::slot::Slots;
-use super::source::Source;
-use super::{logs, pace};
+use crate::error::{Result, fail};
 use crate::limits::{FETCH_WAIT_MS, PARTITION_BYTES_MAX};
+use crate::node::{Task, logs};
+use crate::source::Source;
 use bytes::Bytes;
 use purlin_admin_api::tags::KNOWN_PARTITIONS_TAG;
 use purlin_backup::THROTTLED_MAX;
@@ -34,10 +34,10 @@ const LINGER: Duration = Duration::from_millis(20);
 const HALVINGS_MAX: u32 = 16;
 
 /// What the fetchers of a mirror share on one node.
-pub(super) struct Shared {
-    pub(super) task: Task,
-    pub(super) slots: Slots,
-    pub(super) fetch_bytes: Cell<usize>,
+pub(crate) struct Shared {
+    pub(crate) task: Task,
+    pub(crate) slots: Slots,
+    pub(crate) fetch_bytes: Cell<usize>,
 }
 
 struct Fetcher<'a> {
@@ -56,7 +56,7 @@ struct Fetcher<'a> {
 }
 
 /// Ends when no partition is routed to the broker any more.
-pub(super) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
+pub(crate) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
     let fetch = async {
         let Some(info) = source.cluster.snapshot().brokers.remove(&broker) else {
             return fail(format!("broker {broker} of the source is down"));

@@ -27,20 +27,20 @@ enum Stage {
 }
 
 /// A response for the wanted offset.
-pub(super) struct Fetched {
-    pub(super) batches: Bytes,
-    pub(super) start: Offset,
-    pub(super) end: Offset,
+pub(crate) struct Fetched {
+    pub(crate) batches: Bytes,
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     None,
     Append(Vec<u8>),
     CopyAfresh,
 }
 
-pub(super) struct Follower {
+pub(crate) struct Follower {
     known: Checkpoint,
     stage: Stage,
     rewriter: Rewriter,
@@ -56,7 +56,7 @@ pub(super) struct Follower {
 
 impl Follower {
     /// `rewriter` continues the local log, which begins at `start`.
-    pub(super) fn new(
+    pub(crate) fn new(
         mut known: Checkpoint,
         start: Offset,
         rewriter: Rewriter,
@@ -86,7 +86,7 @@ impl Follower {
     }
 
     /// Returns to `before`, after the log refused all or part of an append.
-    pub(super) fn undo(
+    pub(crate) fn undo(
         &mut self,
         before: Checkpoint,
         start: Offset,
@@ -102,31 +102,31 @@ impl Follower {
         );
     }
 
-    pub(super) fn checkpoint(&self) -> &Checkpoint {
+    pub(crate) fn checkpoint(&self) -> &Checkpoint {
         &self.known
     }
 
-    pub(super) fn source_start(&self) -> Offset {
+    pub(crate) fn source_start(&self) -> Offset {
         self.source_start
     }
 
-    pub(super) fn set_tombstone_ms(&mut self, ms: Option<i64>) {
+    pub(crate) fn set_tombstone_ms(&mut self, ms: Option<i64>) {
         if std::mem::replace(&mut self.tombstone_ms, ms) != ms {
             self.known.safe_until = None;
         }
     }
 
     /// Whether the source is known to continue the copy.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.stage == Stage::Copy && self.known.stopped.is_none()
     }
 
     /// Whether [`Self::fetched`] needs the last local batch.
-    pub(super) fn compares(&self) -> bool {
+    pub(crate) fn compares(&self) -> bool {
         self.stage == Stage::Overlap
     }
 
-    pub(super) fn interrupt(&mut self) {
+    pub(crate) fn interrupt(&mut self) {
         self.stage = Stage::Epoch;
         if self.known.tail.is_none_or(|(_, next)| next == self.known.copied) {
             self.pass_stage();
@@ -141,12 +141,12 @@ impl Follower {
         };
     }
 
-    pub(super) fn stop(&mut self, cause: String) {
+    pub(crate) fn stop(&mut self, cause: String) {
         self.known.stopped.get_or_insert(cause);
     }
 
     /// The offset to fetch, and the epoch that has to reach it.
-    pub(super) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
+    pub(crate) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
         let end = self.known.copied;
         let (epoch, next) = self.known.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
         let last_epoch = if next == end { epoch } else { LeaderEpoch::NONE };
@@ -157,12 +157,12 @@ impl Follower {
         })
     }
 
-    pub(super) fn diverged(&mut self) {
+    pub(crate) fn diverged(&mut self) {
         self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.known.copied));
     }
 
     /// A response left the partition out, so nothing has changed.
-    pub(super) fn unchanged(&mut self, now: TimestampMs) {
+    pub(crate) fn unchanged(&mut self, now: TimestampMs) {
         match (self.stage, self.known.source_end) {
             (Stage::Epoch, _) => self.pass_stage(),
             (Stage::Copy, Some(end)) => self.observe(end, now),
@@ -171,7 +171,7 @@ impl Follower {
     }
 
     /// Notes records that were fetched and are not copied yet, so that they count as lag.
-    pub(super) fn hold_back(&mut self, source_end: Offset) {
+    pub(crate) fn hold_back(&mut self, source_end: Offset) {
         self.known.source_end = Some(source_end);
     }
 
@@ -191,7 +191,7 @@ impl Follower {
     }
 
     /// The wanted offset is not in the source's log, which begins at `start`.
-    pub(super) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
+    pub(crate) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
         let end = self.known.copied;
         if self.wanted().is_some_and(|(offset, _)| start <= offset) {
             self.diverged();
@@ -227,7 +227,7 @@ impl Follower {
     }
 
     /// `last` is what the local log has at the wanted offset. After an error, nothing has been copied.
-    pub(super) fn fetched(
+    pub(crate) fn fetched(
         &mut self,
         fetched: &Fetched,
         last: &Bytes,
@@ -313,11 +313,11 @@ impl Follower {
     }
 
     /// Names the doubt that a comparison from now on would settle.
-    pub(super) fn unverified_gap(&self) -> Option<Offset> {
+    pub(crate) fn unverified_gap(&self) -> Option<Offset> {
         (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
     }
 
-    pub(super) fn found_equal(&mut self, unverified_gap: Offset) {
+    pub(crate) fn found_equal(&mut self, unverified_gap: Offset) {
         self.known.is_doubted &= unverified_gap != self.last_gap;
     }
 }

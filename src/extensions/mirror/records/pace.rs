@@ -1,10 +1,10 @@
 //! What holds back a mirror's reading on one node: its `--max-rate`, which copies and comparisons
 //! share, and the source's quota. Whoever waits for a copy allows for both.
 
-use super::calls::{self, Call};
-use super::node::Task;
-use super::paces::Pace;
 use crate::limits::STALL_TIMEOUT;
+use crate::node::Task;
+use crate::node::calls::{self, Call};
+use crate::node::paces::Pace;
 use futures::future::join_all;
 use purlin_backup::THROTTLED_MAX;
 use purlin_base::ordered::Tree as _;
@@ -49,18 +49,18 @@ fn with<T>(task: &Task, edit: impl FnOnce(&mut Pace, i64) -> T) -> T {
 }
 
 /// This node's bytes per second; `usize::MAX` without a limit.
-pub(super) fn rate(task: &Task) -> usize {
+pub(crate) fn rate(task: &Task) -> usize {
     with(task, |pace, _| pace.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize))
 }
 
-pub(super) fn spend(task: &Task, bytes: usize) {
+pub(crate) fn spend(task: &Task, bytes: usize) {
     with(task, |pace, now_ms| {
         pace.limit.iter_mut().for_each(|(_, throttle)| throttle.spend(bytes, now_ms))
     });
 }
 
 /// Waits until the bytes so far are within the rate.
-pub(super) async fn wait(task: &Task) {
+pub(crate) async fn wait(task: &Task) {
     while with(task, |pace, now_ms| {
         pace.limit.as_ref().is_some_and(|(_, throttle)| !throttle.is_open(now_ms))
     }) {
@@ -70,12 +70,12 @@ pub(super) async fn wait(task: &Task) {
 }
 
 /// Notes that reading is held back for `delay` from now.
-pub(super) fn note_delay(task: &Task, delay: Duration) {
+pub(crate) fn note_delay(task: &Task, delay: Duration) {
     with(task, |pace, _| pace.held_until = pace.held_until.max(Some(Instant::now() + delay)));
 }
 
 /// Whether reading was held back on this node so lately that a copy may not have advanced since.
-pub(super) fn is_held(task: &Task) -> bool {
+pub(crate) fn is_held(task: &Task) -> bool {
     with(task, |pace, _| pace.held_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT))
 }
 
@@ -85,7 +85,7 @@ fn is_stall(idle: Duration, is_held: bool) -> bool {
 }
 
 /// For a partition that this node leads. One that fails waits for no rate or quota.
-pub(super) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
+pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
     let is_working = task.board(|board| {
         board.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
     });
@@ -93,7 +93,7 @@ pub(super) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Dur
 }
 
 /// For partitions on any node. `is_failing` if one of them has a problem, or no copier.
-pub(super) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
+pub(crate) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
     if is_failing || is_held(task) || idle <= STALL_TIMEOUT {
         return is_stall(idle, !is_failing);
     }

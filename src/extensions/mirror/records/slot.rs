@@ -1,12 +1,12 @@
 //! One partition in a copier, for one leader epoch: its follower, and where that fetches from.
 
-use super::board::Progress;
-use super::error::{Error, Result};
 use super::fetch_session::Wanted;
 use super::follower::{Effect, Follower};
-use super::logs;
-use super::source::{Topics, same_topic};
+use crate::error::{Error, Result};
 use crate::limits::PARTITION_BYTES_MAX;
+use crate::node::board::Progress;
+use crate::node::logs;
+use crate::source::{Topics, same_topic};
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use purlin_client_core::requests::fetch_row;
@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub(super) type Slots = RefCell<BTreeMap<PartitionId, Slot>>;
+pub(crate) type Slots = RefCell<BTreeMap<PartitionId, Slot>>;
 
-pub(super) struct Slot {
-    pub(super) partition: Arc<Partition>,
-    pub(super) epoch: LeaderEpoch,
-    pub(super) follower: Follower,
-    pub(super) must_copy_afresh: bool,
+pub(crate) struct Slot {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) follower: Follower,
+    pub(crate) must_copy_afresh: bool,
     name: Str,
     source_id: TopicId,
     /// Zero while the source lists no id, as some brokers do while its protocol is being raised.
@@ -43,7 +43,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(25);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 impl Slot {
-    pub(super) fn new(
+    pub(crate) fn new(
         partition: Arc<Partition>,
         link: &Link,
         tombstone_ms: Option<i64>,
@@ -74,7 +74,7 @@ impl Slot {
         })
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         Progress {
             epoch: self.epoch,
             known: self.follower.checkpoint().clone(),
@@ -86,17 +86,17 @@ impl Slot {
     }
 
     /// The topic, if the source's leader is to be looked up now.
-    pub(super) fn unrouted(&self, now: Instant) -> Option<Str> {
+    pub(crate) fn unrouted(&self, now: Instant) -> Option<Str> {
         (self.route.is_none() && self.retry_at <= now && self.follower.wanted().is_some())
             .then(|| self.name.clone())
     }
 
     /// The id of the source's topic, once it has one and is known to continue the copy.
-    pub(super) fn confirmed_id(&self) -> Option<TopicId> {
+    pub(crate) fn confirmed_id(&self) -> Option<TopicId> {
         Some(self.source_id).filter(|id| !id.is_zero() && self.follower.is_current())
     }
 
-    pub(super) fn route(&mut self, topics: &Topics) {
+    pub(crate) fn route(&mut self, topics: &Topics) {
         let found = same_topic(topics, &self.name, Some(self.source_id));
         if let Ok(topic) = &found {
             self.listed_id = topic.id;
@@ -121,7 +121,7 @@ impl Slot {
         }
     }
 
-    pub(super) fn broker(&self) -> Option<NodeId> {
+    pub(crate) fn broker(&self) -> Option<NodeId> {
         self.follower
             .wanted()
             .and(self.route)
@@ -129,7 +129,7 @@ impl Slot {
             .map(|route| route.0)
     }
 
-    pub(super) fn fail(&mut self, error: &Error) {
+    pub(crate) fn fail(&mut self, error: &Error) {
         self.follower.interrupt();
         self.backoff = (2 * self.backoff).min(BACKOFF_MAX);
         (self.route, self.problem, self.retry_at) =
@@ -138,7 +138,7 @@ impl Slot {
     }
 
     /// `None` while the replicas are behind.
-    pub(super) fn wanted(&mut self) -> Option<Wanted> {
+    pub(crate) fn wanted(&mut self) -> Option<Wanted> {
         self.awaited.take_if(|end| {
             self.partition.offsets().is_ok_and(|offsets| offsets.high_watermark >= *end)
         });
@@ -154,7 +154,7 @@ impl Slot {
     }
 
     /// Gives the follower an input, and carries out its effect.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         now: TimestampMs,
         input: impl FnOnce(&mut Follower) -> Result<Effect>,
@@ -185,7 +185,7 @@ impl Slot {
     }
 
     /// What raises the log start from `decided` towards the source's.
-    pub(super) fn advances(
+    pub(crate) fn advances(
         &self,
         (topic, index): PartitionId,
         decided: Offset,

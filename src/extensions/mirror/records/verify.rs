@@ -1,14 +1,15 @@
 //! `purlin mirror verify`: each node compares the partitions that it leads, for as long as it is asked.
 
-use super::api::Verification;
-use super::calls::{self, Call};
-use super::error::{Result, fail};
-use super::items::Names;
-use super::jobs::Job;
-use super::node::{Task, on_thread};
-use super::source::{Source, same_topic};
-use super::{compare, logs, status};
+use super::compare;
+use crate::api::Verification;
+use crate::api::items::Names;
+use crate::error::{Result, fail};
 use crate::limits::JOBS_MAX;
+use crate::node::calls::{self, Call};
+use crate::node::jobs::Job;
+use crate::node::{Task, logs, on_thread};
+use crate::source::{Source, same_topic};
+use crate::status;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use purlin_base::env::spawn;
@@ -25,7 +26,7 @@ const DIFFERENCES_MAX: usize = 20;
 const CONCURRENCY: usize = 4;
 
 /// The state of the verification over all nodes.
-pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
+pub(crate) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
     let image = task.node.image();
     let chosen = Names::new(patterns);
     let mut led = BTreeMap::<_, Vec<PartitionId>>::new();
@@ -56,7 +57,7 @@ pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
     Ok(all)
 }
 
-pub(super) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Result<Verification> {
+pub(crate) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Result<Verification> {
     let mut jobs = task.node.verifications.live();
     if let Some(job) = jobs.get_mut(&id) {
         job.requested_at = Instant::now();

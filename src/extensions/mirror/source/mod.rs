@@ -1,5 +1,9 @@
 //! The connection to a mirror's source.
 
+pub(crate) mod source_sizes;
+pub(crate) mod visibility;
+pub(crate) mod writers;
+
 use super::api::{self, Command, Lineage};
 use super::error::{Error, Result, fail};
 use super::node::Task;

@@ -3,8 +3,8 @@
 //! Purlin reports the size of its remote tier. Kafka tells only where its local log starts, so the
 //! offsets before that count with the topic's mean size.
 
-use super::api::TopicSize;
-use super::source::{Source, Topics};
+use super::{Source, Topics};
+use crate::api::TopicSize;
 use crate::limits::STALL_TIMEOUT;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -49,7 +49,7 @@ struct Sample {
 }
 
 /// Fills in the sizes. One that cannot be found stays unknown.
-pub(super) async fn measure(
+pub(crate) async fn measure(
     source: &Source,
     topics: &Topics,
     [starts, ends]: [&Offsets; 2],

@@ -1,8 +1,8 @@
 //! Finds out what the source hides from the mirror's login. Its lists omit such items without a word.
 
-use super::error::Result;
-use super::items::{Item, ItemState};
-use super::source::{Source, is_denied};
+use super::{Source, is_denied};
+use crate::api::items::{Item, ItemState};
+use crate::error::Result;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::TopicName;
@@ -32,7 +32,7 @@ async fn denials(source: &Source) -> Result<Option<Vec<Acl>>> {
 }
 
 /// Only a login that may describe the cluster is shown the groups that are closed to it.
-pub(super) async fn groups(source: &Source) -> Result<Option<Item>> {
+pub(crate) async fn groups(source: &Source) -> Result<Option<Item>> {
     let cause = "the source lists only the groups that the mirror's user may describe; allow it Describe on the source cluster";
     Ok(denials(source).await?.is_none().then(|| Item::left_out("groups", cause)))
 }
@@ -77,7 +77,7 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
 }
 
 /// The selected topics that the login may not describe, whether or not they exist.
-pub(super) async fn topics(source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn topics(source: &Source) -> Result<Vec<Item>> {
     let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
     let names = Vec::from_iter(probes.keys().map(String::as_str));
     let response = source.cluster.call_any(&requests::metadata(Some(&names), false)).await?;
@@ -104,7 +104,7 @@ pub(super) async fn topics(source: &Source) -> Result<Vec<Item>> {
 }
 
 /// Whether the mirror logs in as this user.
-pub(super) fn is_login(settings: &Settings, user: &str) -> bool {
+pub(crate) fn is_login(settings: &Settings, user: &str) -> bool {
     let names = |(key, value): &(String, String)| match key.as_str() {
         "sasl.username" => value == user,
         "sasl.jaas.config" => value.split_whitespace().any(|word| {

@@ -3,9 +3,9 @@
 //! A topic is quiet once it has been silent for longer than its producers used to pause. The records'
 //! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.
 
-use super::error::Result;
-use super::items::{Item, ItemState};
-use super::source::{Source, Topics};
+use super::{Source, Topics};
+use crate::api::items::{Item, ItemState};
+use crate::error::Result;
 use futures::future::try_join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::TimestampMs;
@@ -23,11 +23,11 @@ const HIDDEN_PAUSE_MS: i64 = 4_600;
 const PAUSES_MAX: usize = 8;
 const REGULAR_PAUSES_MIN: usize = 4;
 /// A promotion waits this long for a topic to become quiet. Beyond that, it refuses.
-pub(super) const WAIT_MS_MAX: i64 = 20_000;
+pub(crate) const WAIT_MS_MAX: i64 = 20_000;
 
 /// What is known of one topic's writes. Each figure is a lower bound.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Rhythm {
+pub(crate) struct Rhythm {
     /// The silences between writes, the latest first.
     pauses_ms: VecDeque<i64>,
     silence_ms: i64,
@@ -64,7 +64,7 @@ impl Rhythm {
     }
 
     /// How much longer the topic has to stay silent.
-    pub(super) fn wait_ms(&self) -> i64 {
+    pub(crate) fn wait_ms(&self) -> i64 {
         let needed = match self.pause_ms() {
             pause if pause < STEP_MS / 4 => 0,
             pause if pause <= SHORT_MS => (pause + STEP_MS) * 5 / 4,
@@ -74,7 +74,7 @@ impl Rhythm {
     }
 
     /// Writes that never paused may have hidden those of a slower producer, so this assumes one.
-    pub(super) fn assume_hidden_producer(&mut self) {
+    pub(crate) fn assume_hidden_producer(&mut self) {
         if self.pauses_ms.iter().filter(|pause_ms| **pause_ms < HIDDEN_PAUSE_MS).count()
             >= REGULAR_PAUSES_MIN
         {
@@ -82,7 +82,7 @@ impl Rhythm {
         }
     }
 
-    pub(super) fn item(&self, topic: &str) -> Item {
+    pub(crate) fn item(&self, topic: &str) -> Item {
         let [pause, silence, wait] =
             [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|ms| (ms + 999) / 1000);
         let cause = format!(
@@ -101,11 +101,11 @@ struct Watched {
 
 /// When the director saw each topic's ends move, on its monotonic clock.
 #[derive(Debug, Default)]
-pub(super) struct Sightings(BTreeMap<String, Watched>);
+pub(crate) struct Sightings(BTreeMap<String, Watched>);
 
 impl Sightings {
     /// `ends` has the sum of each topic's ends.
-    pub(super) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
+    pub(crate) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
         self.0.retain(|topic, _| ends.contains_key(topic));
         for (topic, ends) in ends {
             let known = self.0.entry(topic).or_insert(Watched {
@@ -126,7 +126,7 @@ impl Sightings {
         }
     }
 
-    pub(super) fn rhythm(&self, topic: &str) -> Option<Rhythm> {
+    pub(crate) fn rhythm(&self, topic: &str) -> Option<Rhythm> {
         self.0.get(topic).map(|sighting| sighting.rhythm.clone())
     }
 }
@@ -172,7 +172,7 @@ async fn first_writes(
 }
 
 /// The rhythm of each topic with recent timestamps. It reads no records, so no quota on bytes delays it.
-pub(super) async fn probe(
+pub(crate) async fn probe(
     source: &Source,
     topics: &Topics,
     now: TimestampMs,

@@ -3,12 +3,13 @@
 //! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
 //! its team may have moved here, and be cleaning up at the source.
 
-use super::error::Result;
-use super::items::{Item, ItemState};
-use super::node::Task;
-use super::source::{Source, Topics, is_denied};
-use super::{memberships, readiness, visibility};
+use super::memberships;
+use crate::api::items::{Item, ItemState};
+use crate::error::Result;
 use crate::limits::ROWS_MAX;
+use crate::node::Task;
+use crate::readiness;
+use crate::source::{Source, Topics, is_denied, visibility};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::bulk::or_empty;
@@ -40,7 +41,7 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
 }
 
 /// Whether the source may have ACLs other than its administrators' and its fences.
-pub(super) async fn has_acls(source: &Source) -> Result<bool> {
+pub(crate) async fn has_acls(source: &Source) -> Result<bool> {
     match or_empty(source.admin.acls(&AclFilter::default()).await) {
         Err(error) if is_denied(&error) => Ok(true),
         acls => Ok(acls?.iter().any(|acl| acl.check().is_err() || exclusion(acl).is_none())),
@@ -230,13 +231,13 @@ impl<'a> Plan<'a> {
 
 /// A mirror that does not exist yet, with what it would take for its own.
 #[derive(Default)]
-pub(super) struct Preview {
-    pub(super) mirror: Mirror,
-    pub(super) added_memberships: Notes,
+pub(crate) struct Preview {
+    pub(crate) mirror: Mirror,
+    pub(crate) added_memberships: Notes,
 }
 
 /// With a `preview` of a mirror that does not exist yet, it changes nothing.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     task: &Task,
     source: &Source,
     topics: &Topics,

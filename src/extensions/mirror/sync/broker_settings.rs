@@ -2,10 +2,10 @@
 //! names them and copies none.
 
 use super::access;
-use super::error::Result;
-use super::items::{AUTHORIZER_ITEM, Item, ItemState};
-use super::node::Task;
-use super::source::{Source, is_denied};
+use crate::api::items::{AUTHORIZER_ITEM, Item, ItemState};
+use crate::error::Result;
+use crate::node::Task;
+use crate::source::{Source, is_denied};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;
@@ -244,7 +244,7 @@ fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     items
 }
 
-pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER, KEPT]);
     let keys = Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others));
     let session = source.session();

@@ -1,8 +1,8 @@
 //! Which of a source topic's configs its copy gets.
 
-use super::error::Result;
-use super::source::{Source, Topics};
+use crate::error::Result;
 use crate::limits::ROWS_MAX;
+use crate::source::{Source, Topics};
 use purlin_base::ordered::Tree;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::restore::HIDDEN_CONFIGS;
@@ -16,16 +16,16 @@ use purlin_settings::topic::names::{
 use std::collections::BTreeMap;
 
 #[derive(Default)]
-pub(super) struct Configs {
-    pub(super) copied: ConfigMap,
+pub(crate) struct Configs {
+    pub(crate) copied: ConfigMap,
     /// Each as `KEY=VALUE`, with the reason.
-    pub(super) left: Vec<String>,
+    pub(crate) left: Vec<String>,
     /// The same for values that someone chose, and that are not valid here.
-    pub(super) refused: Vec<String>,
+    pub(crate) refused: Vec<String>,
 }
 
 /// For a topic whose configs are unknown.
-pub(super) fn keep_everything() -> ConfigMap {
+pub(crate) fn keep_everything() -> ConfigMap {
     Tree::of(
         [(CLEANUP_POLICY, "delete"), (RETENTION_BYTES, "-1"), (RETENTION_MS, "-1")]
             .map(|(key, value)| (key.to_owned(), value.to_owned())),
@@ -33,7 +33,7 @@ pub(super) fn keep_everything() -> ConfigMap {
 }
 
 /// Topics whose configs the mirror's user may not read are left out.
-pub(super) async fn read(
+pub(crate) async fn read(
     source: &Source,
     topics: &Topics,
     state: &State,

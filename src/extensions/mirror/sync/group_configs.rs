@@ -2,12 +2,12 @@
 //!
 //! Invariant: a value that was set in this cluster stays.
 
-use super::error::Result;
 use super::groups::SourceGroups;
-use super::items::Item;
-use super::node::Task;
-use super::source::{Source, is_denied};
+use crate::api::items::Item;
+use crate::error::Result;
 use crate::limits::ROWS_MAX;
+use crate::node::Task;
+use crate::source::{Source, is_denied};
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::bulk::{Resource, described};
@@ -20,11 +20,11 @@ use purlin_settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics in which each of the source's groups has a position.
-pub(super) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+pub(crate) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Returns what is not copied, of the groups that read the topics `copying`. With a `preview` of a mirror
 /// that does not exist yet, it changes nothing.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     task: &Task,
     source: &Source,
     groups: &SourceGroups,

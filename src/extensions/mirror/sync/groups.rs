@@ -1,14 +1,15 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
-use super::calls::{self, Call, Copy};
-use super::error::{Error, Result, fail};
+use super::group_configs;
 use super::group_configs::Readers;
-use super::items::{Item, ItemState};
-use super::node::Task;
 use super::redrives::{self, Redrives};
-use super::source::{Source, same_topic};
-use super::{group_configs, group_items, readiness, visibility};
+use crate::api::items::{Item, ItemState};
+use crate::error::{Error, Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROWS_MAX};
+use crate::node::Task;
+use crate::node::calls::{self, Call, Copy};
+use crate::readiness::{self, group_items};
+use crate::source::{Source, same_topic, visibility};
 use futures::StreamExt;
 use purlin_admin_api::positions::{CommittedOffset, Positions, SharePosition};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -39,7 +40,7 @@ fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
 
 /// The source's groups at one moment.
 #[derive(Default)]
-pub(super) struct SourceGroups {
+pub(crate) struct SourceGroups {
     listed: BTreeMap<String, GroupListing>,
     groups: Vec<Group>,
     shares: Vec<ShareGroup>,
@@ -50,7 +51,7 @@ pub(super) struct SourceGroups {
 }
 
 impl SourceGroups {
-    pub(super) async fn read(source: &Source) -> Result<Self> {
+    pub(crate) async fn read(source: &Source) -> Result<Self> {
         let session = source.session();
         let (listed, unlisted) =
             futures::join!(Box::pin(session.list_groups()), Box::pin(visibility::groups(source)));
@@ -79,23 +80,23 @@ impl SourceGroups {
         None
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.listed.len() - self.closed.len()
     }
 
-    pub(super) fn is_closed(&self, group: &str) -> bool {
+    pub(crate) fn is_closed(&self, group: &str) -> bool {
         self.closed.contains_key(group)
     }
 
     /// Which topics these groups read is unknown, so they concern all.
-    pub(super) fn gaps(&self) -> Vec<Item> {
+    pub(crate) fn gaps(&self) -> Vec<Item> {
         let gap = |(group, cause): (&String, _)| {
             Item::left_out(group_items::name(group), format!("its offsets are not copied: {cause}"))
         };
         self.closed.iter().map(gap).chain(self.unlisted.clone()).collect()
     }
 
-    pub(super) fn consumers(&self) -> Readers<'_> {
+    pub(crate) fn consumers(&self) -> Readers<'_> {
         self.groups
             .iter()
             .map(|group| {
@@ -104,7 +105,7 @@ impl SourceGroups {
             .collect_tree()
     }
 
-    pub(super) fn queues(&self) -> Readers<'_> {
+    pub(crate) fn queues(&self) -> Readers<'_> {
         self.shares
             .iter()
             .map(|group| {
@@ -222,7 +223,7 @@ async fn limits(
     };
     let requested = followed();
     let ends = calls::ends(task, &requested, false).await;
-    let board = super::status::gather(task).await;
+    let board = crate::status::gather(task).await;
     if !required.is_empty()
         && ends.values().filter(|end| end.is_settled).count()
             < requested.iter().map(Topic::partition_count).sum()
@@ -249,7 +250,7 @@ async fn limits(
 
 /// Returns the groups of the topics that are not cut over. If topics are `required`, it copies only those,
 /// and fails unless all of their leaders respond.
-pub(super) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
+pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
     let theirs = SourceGroups::read(source).await?;
     let image = task.node.image();
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
@@ -427,7 +428,7 @@ fn below(position: SharePosition, end: Offset) -> SharePosition {
 
 /// Lowers this cluster's groups to where the topics were last truncated. If it `reclaims` them, they
 /// follow the source again.
-pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result<()> {
+pub(crate) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result<()> {
     // A share group cannot pass the end of a log, unless that is truncated.
     let Some(mut positions) = export(task, reclaims).await? else {
         return fail("a group coordinator is unavailable");
@@ -506,7 +507,7 @@ async fn send(
 }
 
 /// On the group's coordinator. Returns a refusal that a retry would not change.
-pub(super) async fn store(
+pub(crate) async fn store(
     task: &Task,
     copy: Copy,
     group_type: Option<GroupType>,

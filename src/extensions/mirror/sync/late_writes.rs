@@ -1,8 +1,8 @@
 //! Finds records that the source accepted after a promotion, which no copy has.
 
-use super::error::Result;
-use super::node::Task;
-use super::source::{Source, same_topic};
+use crate::error::Result;
+use crate::node::Task;
+use crate::source::{Source, same_topic};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::PartitionIndex;
 use purlin_client_core::bulk::Bound;
@@ -10,7 +10,7 @@ use purlin_metadata::state::mirror::Step;
 use std::collections::BTreeMap;
 
 /// The promoted partitions whose source has got more records.
-pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
+pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     let image = task.node.image();
     let links: BTreeMap<_, _> = image
         .state()

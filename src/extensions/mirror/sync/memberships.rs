@@ -1,22 +1,22 @@
 //! Copies the memberships of groups from a Purlin source. As with ACLs, it removes only those that it
 //! has added, and names any other that the source has revoked.
 
-use super::api::Command;
-use super::error::Result;
-use super::items::Item;
-use super::source::{Source, is_denied};
+use crate::api::Command;
+use crate::api::items::Item;
+use crate::error::Result;
+use crate::source::{Source, is_denied};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::text::shell_word;
 use purlin_metadata::state::mirror::Notes;
 use purlin_security::access::{Change, Membership, Memberships};
 use std::collections::BTreeSet;
 
-pub(super) fn name_of(Membership { user, group }: &Membership) -> String {
+pub(crate) fn name_of(Membership { user, group }: &Membership) -> String {
     format!("membership:{group}:{user}")
 }
 
 /// `None` if the source stores none, or hides them. It then hides its ACLs too, which is a gap already.
-pub(super) async fn read(
+pub(crate) async fn read(
     source: &Source,
 ) -> std::result::Result<Option<BTreeSet<Membership>>, purlin_client_core::Error> {
     if !source.admin.is_purlin().await? {
@@ -29,7 +29,7 @@ pub(super) async fn read(
 }
 
 /// For a failback: those that the source's mirror of this name has added, which came from here.
-pub(super) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
+pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
     // An older release does not know the command.
     if read(source).await?.is_none() {
         return Ok(Notes::new());
@@ -38,19 +38,19 @@ pub(super) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
 }
 
 /// This cluster's side of the comparison. Pure.
-pub(super) struct Target<'a> {
-    pub(super) own: &'a Memberships,
+pub(crate) struct Target<'a> {
+    pub(crate) own: &'a Memberships,
     /// The keys of those that the mirror has added.
-    pub(super) added: &'a Notes,
+    pub(crate) added: &'a Notes,
     /// The names of the items that both clusters have had.
-    pub(super) shared: &'a Notes,
+    pub(crate) shared: &'a Notes,
     /// The groups that administer this cluster, whose members the source must not choose.
-    pub(super) administrators: BTreeSet<&'a str>,
+    pub(crate) administrators: BTreeSet<&'a str>,
 }
 
 impl Target<'_> {
     /// The changes, and each item's state after them.
-    pub(super) fn follow(&self, theirs: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
+    pub(crate) fn follow(&self, theirs: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
         let mut changes = Vec::new();
         let mut items = Vec::new();
         for membership in theirs {

@@ -1,16 +1,15 @@
 //! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
 
-use super::error::Result;
-use super::items::{Item, ItemState};
-use super::node::Task;
-use super::source::{Source, is_denied};
-use super::visibility;
+use crate::api::items::{Item, ItemState};
+use crate::error::Result;
+use crate::node::Task;
+use crate::source::{Source, is_denied, visibility};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::bulk::or_empty;
 use purlin_metadata::state::mirror::Settings;
 use purlin_security::access::{Quota, QuotaKind};
 
-pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     if source.settings.without_access {
         return Ok(Vec::new());
     }

@@ -1,11 +1,11 @@
 //! How the position of a queue's redrive follows. It lies in the dead-letter topic, but describes
 //! the records of the queue's own topics, so it moves when they do.
 
-use super::error::Result;
 use super::group_configs::Readers;
 use super::late_writes;
-use super::node::Task;
-use super::source::Source;
+use crate::error::Result;
+use crate::node::Task;
+use crate::source::Source;
 use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::types::TopicId;
 use purlin_metadata::Image;
@@ -13,12 +13,12 @@ use purlin_metadata::state::mirror::Link;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A redrive advances its group without joining it, in either cluster. So its positions are merged.
-pub(super) fn advances_unjoined(group: &str) -> bool {
+pub(crate) fn advances_unjoined(group: &str) -> bool {
     group.starts_with(REDRIVE_PREFIX)
 }
 
 #[derive(Default)]
-pub(super) struct Redrives {
+pub(crate) struct Redrives {
     /// By the redrive's share group, the queue's topics in this cluster.
     targets: BTreeMap<String, Vec<TopicId>>,
     /// The dead-letter topics of the queues that are being promoted.
@@ -27,7 +27,7 @@ pub(super) struct Redrives {
 }
 
 impl Redrives {
-    pub(super) fn among(queues: &Readers<'_>, image: &Image, promoted: &[TopicId]) -> Self {
+    pub(crate) fn among(queues: &Readers<'_>, image: &Image, promoted: &[TopicId]) -> Self {
         let mut all = Self::default();
         for (group, letters) in queues {
             let Some(topics) =
@@ -47,19 +47,19 @@ impl Redrives {
     }
 
     /// Whether the promotion has to copy the positions in this topic too.
-    pub(super) fn needs(&self, topic: &str) -> bool {
+    pub(crate) fn needs(&self, topic: &str) -> bool {
         self.needed.contains(topic)
     }
 
     /// Whether it cannot have run here, so that it also follows the source backwards.
-    pub(super) fn is_at_source(&self, image: &Image, group: &str) -> bool {
+    pub(crate) fn is_at_source(&self, image: &Image, group: &str) -> bool {
         self.targets.contains_key(group)
             && self.links(image, group).all(|found| found.is_some_and(|link| link.phase.copies()))
     }
 
     /// Looks for late writes at the source. Call it after reading the positions, which may count them.
     /// It fails only in a promotion, which cannot leave a position for the next pass.
-    pub(super) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
+    pub(crate) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
         let image = task.node.image();
         let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);
         if self.targets.keys().map(String::as_str).any(is_promoted) {
@@ -73,7 +73,7 @@ impl Redrives {
 
     /// Whether the source may count records that were sent too late to be copied. After a failover,
     /// nothing watches for those.
-    pub(super) fn is_overrun(&self, image: &Image, group: &str) -> bool {
+    pub(crate) fn is_overrun(&self, image: &Image, group: &str) -> bool {
         let mut moved = self.links(image, group).flatten().filter(|link| !link.phase.copies());
         moved.any(|link| !link.is_promoted || link.is_overrun || self.is_watch_failing)
     }

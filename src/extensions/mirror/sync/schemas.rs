@@ -1,10 +1,10 @@
 //! Copies the source's schema registry. Until the mirror ends, this one assigns no ids of its own.
 
-use super::error::{Error, Result};
-use super::items::Item;
-use super::node::Task;
-use super::readiness;
-use super::source::Source;
+use crate::api::items::Item;
+use crate::error::{Error, Result};
+use crate::node::Task;
+use crate::readiness;
+use crate::source::Source;
 use purlin_admin_api::registry::Reply;
 use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::types::text::shell_word;
@@ -78,7 +78,7 @@ fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
 }
 
 /// Returns the subjects, and the number of their versions. Fails only if the source is lost.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     task: &Task,
     source: &Source,
     dry_run: bool,
@@ -126,7 +126,7 @@ fn has_gaps(task: &Task) -> bool {
 }
 
 /// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was never readable.
-pub(super) async fn prepare_release(task: &Task) -> Result<()> {
+pub(crate) async fn prepare_release(task: &Task) -> Result<()> {
     let is_unheld = task
         .mirror(&task.node.image())
         .is_ok_and(|mirror| !mirror.holds_registry && mirror.intake != Intake::Closed);
@@ -137,7 +137,7 @@ pub(super) async fn prepare_release(task: &Task) -> Result<()> {
 }
 
 /// Ends the import mode once no mirror needs it.
-pub(super) async fn release(task: &Task) -> Result<()> {
+pub(crate) async fn release(task: &Task) -> Result<()> {
     let image = task.node.image();
     let needs = |mirror: &Mirror| {
         mirror.holds_registry && mirror.intake != Intake::Closed && !mirror.settings.without_schemas

@@ -1,13 +1,13 @@
 //! Makes this cluster's topics, partitions and configs follow the source's. It deletes none.
 
-use super::api::Lineage;
 use super::configs::{self, Configs};
-use super::error::{Result, fail};
-use super::items::{Item, ItemState};
-use super::node::Task;
-use super::source::{Source, Topics, same_topic};
-use super::{readiness, visibility};
+use crate::api::Lineage;
+use crate::api::items::{Item, ItemState};
+use crate::error::{Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
+use crate::node::Task;
+use crate::readiness;
+use crate::source::{Source, Topics, same_topic, visibility};
 use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -25,20 +25,20 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 /// The source's topics at one moment.
-pub(super) struct SourceTopics {
+pub(crate) struct SourceTopics {
     source: String,
     /// Those that the mirror has, or is to create.
-    pub(super) selected: Topics,
-    pub(super) configs: BTreeMap<String, Configs>,
-    pub(super) lineages: BTreeMap<TopicId, Lineage>,
+    pub(crate) selected: Topics,
+    pub(crate) configs: BTreeMap<String, Configs>,
+    pub(crate) lineages: BTreeMap<TopicId, Lineage>,
     /// The topics and configs that cannot be copied.
-    pub(super) items: Vec<Item>,
+    pub(crate) items: Vec<Item>,
     /// One that matches, and that the source copies from this cluster.
-    pub(super) cycle: Option<String>,
+    pub(crate) cycle: Option<String>,
 }
 
 impl SourceTopics {
-    pub(super) async fn take(task: &Task, source: &Source) -> Result<Self> {
+    pub(crate) async fn take(task: &Task, source: &Source) -> Result<Self> {
         let (source_topics, hidden) = futures::join!(
             Box::pin(Self::read(task, source)),
             Box::pin(visibility::topics(source))
@@ -97,7 +97,7 @@ impl SourceTopics {
         Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
     }
 
-    pub(super) fn uncreated(&self, image: &Image) -> Vec<Item> {
+    pub(crate) fn uncreated(&self, image: &Image) -> Vec<Item> {
         let missing = self.selected.keys().filter(|name| image.topic_by_name(name).is_none());
         missing.map(|name| gap(name, "it has no copy yet; see purlin mirror describe")).collect()
     }
@@ -121,7 +121,7 @@ impl SourceTopics {
             .map_or_else(configs::keep_everything, |configs| configs.copied.clone())
     }
 
-    pub(super) fn origin(&self, local_id: TopicId, theirs: &TopicInfo) -> Origin {
+    pub(crate) fn origin(&self, local_id: TopicId, theirs: &TopicInfo) -> Origin {
         let earlier =
             self.lineages.get(&theirs.id).into_iter().flat_map(|lineage| &lineage.clusters);
         Origin {
@@ -144,7 +144,7 @@ impl SourceTopics {
     }
 
     /// Returns the topics and configs that are not copied.
-    pub(super) async fn apply(&self, task: &Task) -> Result<Vec<Item>> {
+    pub(crate) async fn apply(&self, task: &Task) -> Result<Vec<Item>> {
         let mut failed = [self.items.clone(), self.create(task, false).await?].concat();
         for part in Vec::from_iter(self.selected.values()).chunks(ROWS_MAX) {
             failed.extend(self.update(task, part).await?);
@@ -152,7 +152,7 @@ impl SourceTopics {
         Ok(failed)
     }
 
-    pub(super) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<Item>> {
+    pub(crate) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<Item>> {
         let image = task.node.image();
         let config = &task.node.host.config;
         let mut new = Vec::new();
@@ -435,7 +435,7 @@ async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) ->
 }
 
 /// The topics that have appeared at the source of a mirror that is cut over as a whole.
-pub(super) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let listed = source.topics(None).await?;
     let image = task.node.image();
     let mut items = with_records(source, &listed, recreated(task, &image, &listed)).await;
@@ -508,7 +508,7 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
 }
 
 /// The refused items, by name.
-pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
+pub(crate) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
     let names: Vec<_> = if let Command::AlterConfigs(it) = &command {
         let name = |alteration: &ConfigAlteration| match &alteration.resource {
             ConfigResource::Topic(name) => name.to_string(),

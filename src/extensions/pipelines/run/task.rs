@@ -11,7 +11,7 @@ pub(super) async fn best_effort<T>(step: impl Future<Output = T>) -> Option<T> {
 }
 
 /// A task that ends when this is dropped.
-pub(super) struct Task(AbortHandle);
+pub(super) struct Task(pub(super) AbortHandle);
 
 impl Task {
     pub(super) fn start(

@@ -4,7 +4,7 @@ use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, VersionEntry
 use super::store::{Selector, Store};
 use super::subject::{Name, context_of, is_within};
 use super::{Error, code};
-use crate::limits::registry::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
+use crate::state::limits::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_schema::Guid;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,10 @@ use super::Error;
 use super::changes::{self, Change, Outcome};
 use super::record::{Entry, Key, SchemaEntry, Stored};
 use super::store::Store;
-use crate::SCHEMAS_TOPIC;
-use crate::machine::{self, Access, Encoded, Machine, Now, Output, ReplayError, Ticket, Topics};
+use purlin_coordinator::SCHEMAS_TOPIC;
+use purlin_coordinator::machine::{
+    self, Access, Encoded, Machine, Now, Output, ReplayError, Ticket, Topics,
+};
 use std::convert::Infallible;
 
 /// The one shard.

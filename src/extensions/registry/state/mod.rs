@@ -10,6 +10,7 @@
 
 mod changes;
 mod error;
+pub mod limits;
 mod machine;
 mod record;
 mod store;
@@ -34,17 +35,17 @@ pub use store::Referenced;
 pub use store::Selector;
 pub use store::Store;
 
-use super::Coordinators;
-use super::runtime::{Driver, Runtime};
-use super::shard::Shard;
-use super::topic::{Replicas, TopicSpec};
-use crate::limits::INTERNAL_REPLICAS_MAX;
-use crate::limits::registry::SEGMENT_BYTES;
+use crate::state::limits::SEGMENT_BYTES;
 use futures::future::BoxFuture;
 use machine::{Request, SchemaShard};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::{LeaderEpoch, PartitionIndex};
+use purlin_coordinator::Coordinators;
+use purlin_coordinator::limits::INTERNAL_REPLICAS_MAX;
+use purlin_coordinator::runtime::shard::Shard;
+use purlin_coordinator::runtime::topic::{Replicas, TopicSpec};
+use purlin_coordinator::runtime::{Driver, Runtime};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -74,10 +75,12 @@ pub struct Figures {
     pub load_ms: i64,
 }
 
-fn no_leader(error: super::Error) -> Error {
+fn no_leader(error: purlin_coordinator::Error) -> Error {
     let cause = match error {
-        super::Error::Loading => "The registry's leader is loading the schemas",
-        super::Error::Unavailable => "The registry's topic has too few in-sync replicas",
+        purlin_coordinator::Error::Loading => "The registry's leader is loading the schemas",
+        purlin_coordinator::Error::Unavailable => {
+            "The registry's topic has too few in-sync replicas"
+        }
         _ => "The registry's leader is changing",
     };
     Error::new(code::NO_LEADER, format!("{cause}; retry, or see `purlin cluster health`."))
@@ -143,7 +146,7 @@ impl View {
     pub fn read<T>(&self, look: impl FnOnce(&Store) -> Result<T, Error>) -> Result<T, Error> {
         let Some(shard) = &self.0 else { return look(&Store::default()) };
         let found = shard.inspect(|shard| look(&shard.store));
-        found.unwrap_or_else(|| Err(no_leader(super::Error::Loading)))
+        found.unwrap_or_else(|| Err(no_leader(purlin_coordinator::Error::Loading)))
     }
 
     /// Waits until all that was read is committed. With `must_be_current`, it also fails if
@@ -155,10 +158,11 @@ impl View {
 
     /// Decides a change, and waits until it is committed.
     pub async fn write(&self, change: Change) -> Result<Outcome, Error> {
-        let shard = self.0.as_ref().ok_or_else(|| no_leader(super::Error::NotCoordinator))?;
+        let shard =
+            self.0.as_ref().ok_or_else(|| no_leader(purlin_coordinator::Error::NotCoordinator))?;
         match shard.call(Request::Change(change)).await {
             Ok(outcome) => outcome,
-            Err(error @ super::Error::Loading) => Err(no_leader(error)),
+            Err(error @ purlin_coordinator::Error::Loading) => Err(no_leader(error)),
             Err(error) => Err(Error { code: code::STORE, ..no_leader(error) }),
         }
     }

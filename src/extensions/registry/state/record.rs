@@ -4,8 +4,8 @@
 
 use super::subject::{self, Name};
 use super::{Error, code};
-use crate::machine::Encoded;
 use md5::{Digest as _, Md5};
+use purlin_coordinator::machine::Encoded;
 use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -2,9 +2,8 @@
 
 use super::machine::SchemaShard;
 use super::*;
-use crate::machine::Encoded;
-use crate::machine::{Entry as LogEntry, Machine as _};
 use proptest::prelude::*;
+use purlin_coordinator::machine::{Encoded, Entry as LogEntry, Machine as _};
 use purlin_schema::{Format, Level, Reference};
 use std::collections::BTreeMap;
 

@@ -1,11 +1,16 @@
 //! Answers one request of the REST API from the leader's state.
 
+pub(crate) mod read;
+pub(crate) mod register;
+pub(crate) mod settings;
+pub(crate) mod transfer;
+
 use crate::access::Rights;
 use crate::body::to_json;
 use crate::route::{Op, Route};
+use crate::state::{Change, Error, Outcome, View, code};
 use crate::work::Work;
 use purlin_coordinator::Coordinators;
-use purlin_coordinator::schemas::{Change, Error, Outcome, View, code};
 use std::sync::Arc;
 use tokio::time::Instant;
 

@@ -1,16 +1,14 @@
 //! Schemas, versions and listings.
 
-use super::task::Task;
+use super::Task;
 use crate::access::Rights;
 use crate::body::{response_too_large, to_json};
 use crate::bundle::Bundle;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::route::{Listing, Route};
+use crate::state::subject::{Name, context_of, qualify, split_prefix};
+use crate::state::{Content, Error, SchemaEntry, Selector, Store, VersionEntry, View, code};
 use purlin_base::ordered::CollectTree as _;
-use purlin_coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
-use purlin_coordinator::schemas::{
-    Content, Error, SchemaEntry, Selector, Store, VersionEntry, View, code,
-};
 use purlin_schema::{Format, Guid, Reference};
 use purlin_security::access::Operation;
 use serde::Serialize;
@@ -21,11 +19,11 @@ use std::sync::Arc;
 
 /// A schema that has content, perhaps as one version of a subject.
 #[derive(Debug, Clone)]
-pub(super) struct Item {
-    pub(super) version: Option<VersionEntry>,
-    pub(super) id: i32,
-    pub(super) guid: Guid,
-    pub(super) content: Arc<Content>,
+pub(crate) struct Item {
+    pub(crate) version: Option<VersionEntry>,
+    pub(crate) id: i32,
+    pub(crate) guid: Guid,
+    pub(crate) content: Arc<Content>,
 }
 
 #[derive(Serialize)]
@@ -52,7 +50,7 @@ struct Shown<'a> {
     max_id: Option<i32>,
 }
 
-pub(super) fn no_schema() -> Error {
+pub(crate) fn no_schema() -> Error {
     Error::new(code::NO_SCHEMA, "Schema not found.")
 }
 
@@ -63,7 +61,7 @@ impl Item {
         Ok(Self { version: None, id: schema.id, guid: schema.guid, content })
     }
 
-    pub(super) fn of_version(store: &Store, version: &VersionEntry) -> Result<Self, Error> {
+    pub(crate) fn of_version(store: &Store, version: &VersionEntry) -> Result<Self, Error> {
         Ok(Self { version: Some(version.clone()), ..Self::of_schema(store.schema_of(version))? })
     }
 
@@ -101,7 +99,7 @@ fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
 
 impl Task<'_> {
     /// Renders an item in the requested `format`.
-    pub(super) async fn show(
+    pub(crate) async fn show(
         &self,
         item: &Item,
         context: &str,
@@ -124,7 +122,7 @@ impl Task<'_> {
         Ok(if is_bare { shown.schema.to_owned() } else { to_json(&shown) })
     }
 
-    pub(super) async fn schema_by_id(&self, id: i32, is_bare: bool) -> Result<String, Error> {
+    pub(crate) async fn schema_by_id(&self, id: i32, is_bare: bool) -> Result<String, Error> {
         let (item, context) = self.view.read(|store| {
             let context = context_of_id(store, self.route, id);
             let missing = |_| Error::new(code::NO_SCHEMA, format!("Schema {id} not found."));
@@ -136,7 +134,7 @@ impl Task<'_> {
         self.show(&item, &context, is_bare).await
     }
 
-    pub(super) async fn schema_by_guid(&self, guid: Guid) -> Result<String, Error> {
+    pub(crate) async fn schema_by_guid(&self, guid: Guid) -> Result<String, Error> {
         let (item, context) = self.view.read(|store| {
             let schema = store.with_guid(guid).next().ok_or_else(no_schema)?;
             let uses =
@@ -147,7 +145,7 @@ impl Task<'_> {
         self.show(&item, &context, false).await
     }
 
-    pub(super) async fn version(
+    pub(crate) async fn version(
         &self,
         subject: &str,
         version: Selector,
@@ -160,7 +158,7 @@ impl Task<'_> {
         self.show(&item, context_of(subject), is_bare).await
     }
 
-    pub(super) async fn list(&self, listing: Listing) -> Result<String, Error> {
+    pub(crate) async fn list(&self, listing: Listing) -> Result<String, Error> {
         let view = self.view.clone();
         let route = self.route.clone();
         let rights = self.rights.clone();

@@ -1,14 +1,14 @@
 //! Requests that carry a schema: registration, look-up and compatibility tests.
 
+use super::Task;
 use super::read::{Item, no_schema};
-use super::task::Task;
 use crate::body::{from_json, timed_out};
 use crate::bundle::Bundle;
 use crate::limits::MESSAGES_MAX;
 use crate::route::Op;
-use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
-use purlin_coordinator::schemas::subject::{Name, context_of, qualify};
-use purlin_coordinator::schemas::{
+use crate::state::limits::STORE_BYTES_MAX;
+use crate::state::subject::{Name, context_of, qualify};
+use crate::state::{
     Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
     VersionEntry, View, check_mode, code,
 };
@@ -282,7 +282,7 @@ impl Task<'_> {
         self.work.parsing.run(self.user, compare).await
     }
 
-    pub(super) async fn register(&self, subject: &Name) -> Result<String, Error> {
+    pub(crate) async fn register(&self, subject: &Name) -> Result<String, Error> {
         let sent = self.sent().await?;
         let _turn = self.work.turn_of(subject).await;
         loop {
@@ -372,7 +372,7 @@ impl Task<'_> {
         })
     }
 
-    pub(super) async fn look_up(&self, subject: &Name) -> Result<String, Error> {
+    pub(crate) async fn look_up(&self, subject: &Name) -> Result<String, Error> {
         let deleted = self.route.flag("deleted");
         let sent = self.sent().await?;
         self.view.read(|store| store.select(subject, Selector::Latest, deleted).map(drop))?;
@@ -390,7 +390,7 @@ impl Task<'_> {
         self.show(&item, context_of(subject), false).await
     }
 
-    pub(super) async fn check(
+    pub(crate) async fn check(
         &self,
         subject: &Name,
         version: Option<Selector>,

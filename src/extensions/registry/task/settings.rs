@@ -1,10 +1,10 @@
 //! `/config` and `/mode`.
 
-use super::task::Task;
+use super::Task;
 use crate::body::{from_json, to_json};
 use crate::route::Verb;
-use purlin_coordinator::schemas::subject::Name;
-use purlin_coordinator::schemas::{Change, Config, Error, Mode, Store, code};
+use crate::state::subject::Name;
+use crate::state::{Change, Config, Error, Mode, Store, code};
 use purlin_schema::{Level, Policy};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ impl Task<'_> {
         }
     }
 
-    pub(super) async fn config(&self, scope: &Name, verb: Verb) -> Result<String, Error> {
+    pub(crate) async fn config(&self, scope: &Name, verb: Verb) -> Result<String, Error> {
         let current = |store: &Store| {
             self.check_present(scope, verb, store.own_config(scope).is_some(), code::NO_CONFIG)?;
             Ok(to_json(&store.config(scope)))
@@ -105,7 +105,7 @@ impl Task<'_> {
         Ok(response)
     }
 
-    pub(super) async fn mode(&self, scope: &Name, verb: Verb) -> Result<String, Error> {
+    pub(crate) async fn mode(&self, scope: &Name, verb: Verb) -> Result<String, Error> {
         let current = |store: &Store| {
             self.check_present(scope, verb, store.own_mode(scope).is_some(), code::NO_MODE)?;
             Ok(store.mode(scope))

@@ -3,10 +3,10 @@
 //! Entries are listed in the order of their creation. So each follows all that it depends on, also
 //! if the registry changes between two pages.
 
-use super::task::Task;
+use super::Task;
 use crate::body::{from_json, to_json};
-use purlin_coordinator::limits::registry::ENTRIES_PER_STEP_MAX;
-use purlin_coordinator::schemas::{Change, Entry, Error, Outcome, code};
+use crate::state::limits::ENTRIES_PER_STEP_MAX;
+use crate::state::{Change, Entry, Error, Outcome, code};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -20,12 +20,12 @@ struct Page {
     next: Option<u64>,
 }
 
-pub(super) fn empty_page() -> String {
+pub(crate) fn empty_page() -> String {
     to_json(&Page::default())
 }
 
 impl Task<'_> {
-    pub(super) async fn export(&self) -> Result<String, Error> {
+    pub(crate) async fn export(&self) -> Result<String, Error> {
         let view = self.view.clone();
         let after = self.route.number("after")?.unwrap_or(0);
         let list = move || {
@@ -48,7 +48,7 @@ impl Task<'_> {
         self.work.reading.run(self.user, list).await
     }
 
-    pub(super) async fn import(&self) -> Result<String, Error> {
+    pub(crate) async fn import(&self) -> Result<String, Error> {
         let body = self.body.to_owned();
         let read = move || {
             let entries = from_json::<Page>(&body)?.entries;

@@ -1,8 +1,8 @@
 //! The leader's answers about ids that a node keeps, so that most batches need no call.
 
 use crate::lookup::Lookup;
+use crate::state::subject::Name;
 use purlin_base::env::sync::Mutex;
-use purlin_coordinator::schemas::subject::Name;
 use purlin_schema::Schema;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

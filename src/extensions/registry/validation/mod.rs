@@ -12,6 +12,7 @@ use crate::forward::Forwarder;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::lookup::{Found, Lookup};
 use crate::route::Needs;
+use crate::state::Error;
 use crate::status::Status;
 use crate::work::Work;
 use cache::{Cache, Known};
@@ -22,7 +23,6 @@ use purlin_base::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition}
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::{Decoder, Rejection};
 use purlin_broker::limits::BATCH_CPU_MS_MAX;
-use purlin_coordinator::schemas::Error;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_schema::{Exceeded, WorkBudget};
 use purlin_storage::Incoming;

@@ -3,7 +3,7 @@
 use super::{Admin, check, left_out};
 use crate::Error;
 use crate::cluster::Purpose;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, Committed, TopicIdPartition};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};

@@ -4,7 +4,7 @@
 use super::{Admin, GroupMember, TopicPartition};
 use crate::Error;
 use crate::cluster::Snapshot;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::group::offsets;
 use futures::lock::Mutex;
 use purlin_admin_api::lag::GroupPosition;

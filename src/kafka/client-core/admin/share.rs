@@ -3,7 +3,7 @@
 use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
 use crate::Error;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{

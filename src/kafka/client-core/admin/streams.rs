@@ -3,7 +3,7 @@
 use super::groups::{GroupInfo, GroupMember, host};
 use super::{Admin, check, left_out};
 use crate::Error;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::streams_group_describe::{

@@ -2,7 +2,7 @@
 
 use super::{Admin, check, left_out};
 use crate::Error;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};

@@ -4,7 +4,7 @@ use super::shares::is_share_group;
 use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently, omitted};
 use crate::admin::GroupListing;
 use crate::cluster::Purpose;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::group::offsets::{commit_request, first_error};
 use crate::limits::CLIENT_IN_FLIGHT_MAX;
 use crate::{Error, requests};

@@ -4,9 +4,9 @@
 //! waits for them, or for the commits of the others, and says what nobody has read.
 
 use super::GroupOptions;
-use super::coordinator::Coordinator;
 use super::offsets::{self, TopicIdPartition};
 use crate::consumer::{Consumer, OffsetQuery, list_offsets};
+use crate::coordinator::Coordinator;
 use crate::error::Unread;
 use crate::{Cluster, Error, limits};
 use purlin_base::types::{Offset, TopicId};

@@ -13,7 +13,6 @@
 
 mod assignee;
 mod commits;
-pub mod coordinator;
 mod ending;
 mod member;
 pub(super) mod offsets;
@@ -26,9 +25,9 @@ pub use offsets::{Committed, commit_request, first_error};
 use super::cluster::Cluster;
 use super::consumer::{Batch, Consumer, ConsumerOptions};
 use super::{Error, GroupOffsets, StartAt};
+use crate::coordinator::Coordinator;
 use crate::limits;
 use commits::Mark;
-use coordinator::Coordinator;
 use ending::Ending;
 use futures::future::BoxFuture;
 use member::{Assignment, Member, MemberConfig, MemberStatus};

@@ -1,6 +1,6 @@
 //! Committed offsets on the wire: what a group has, and what it is to have.
 
-use super::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::{Error, requests};
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,

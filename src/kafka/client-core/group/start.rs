@@ -1,9 +1,9 @@
 //! Where a member begins in partitions that it takes on.
 
-use super::coordinator::Coordinator;
 use super::member::Assignment;
 use super::offsets::{self, Identity, TopicIdPartition};
 use crate::consumer::{Isolation, StartAt, fetch};
+use crate::coordinator::Coordinator;
 use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;

@@ -1,10 +1,10 @@
 //! What goes on while the application is busy: heartbeats, and commits.
 
 use super::commits::{Commits, Mark};
-use super::coordinator::Coordinator;
 use super::member::Member;
 use super::offsets::{self, TopicIdPartition};
 use crate::Error;
+use crate::coordinator::Coordinator;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::TopicId;

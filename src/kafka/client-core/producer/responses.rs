@@ -5,7 +5,7 @@ use super::accumulator::State;
 use super::outcome::Acknowledged;
 use super::sender::{Sender, Sent, partition_queue};
 use super::{Acks, batch::Batch};
-use crate::group::coordinator::BUSY_BACKOFF_MS;
+use crate::coordinator::BUSY_BACKOFF_MS;
 use crate::{Address, Error};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::protocol::ErrorCode;

@@ -5,7 +5,7 @@
 
 use super::RUNNING_PREFIX;
 use crate::admin::TopicPartition;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::group::offsets::{Committed, fetch_as};
 use crate::producer::TransactionVersion;
 use crate::requests::or_no_group;

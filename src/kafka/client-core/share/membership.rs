@@ -4,7 +4,7 @@
 
 use super::ShareOptions;
 use crate::cluster::Retry;
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::{Cluster, Error, bulk};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};

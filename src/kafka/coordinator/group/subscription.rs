@@ -62,7 +62,7 @@ fn parse<M: Message>(bytes: &Bytes, version_max: i16) -> Option<(i16, M)> {
 }
 
 fn versioned(version: i16, message: &impl Message) -> Bytes {
-    super::record::versioned(version.clamp(0, VERSION_MAX), message)
+    crate::machine::versioned(version.clamp(0, VERSION_MAX), message)
 }
 
 impl Subscription {

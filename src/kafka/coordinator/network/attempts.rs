@@ -23,7 +23,7 @@ pub(crate) struct Attempt {
 
 /// Both sides of the fence on one node.
 #[derive(Debug, Default)]
-pub(super) struct Attempts {
+pub(crate) struct Attempts {
     abandoned: AtomicU64,
     /// The highest attempt of each node that has sent markers here.
     highest: Mutex<BTreeMap<NodeId, Attempt>>,
@@ -31,18 +31,18 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// The attempt of this node's next call.
-    pub(super) fn current(&self, sender: NodeId, broker_epoch: BrokerEpoch) -> Attempt {
+    pub(crate) fn current(&self, sender: NodeId, broker_epoch: BrokerEpoch) -> Attempt {
         Attempt { sender, broker_epoch, abandoned: self.abandoned.load(Ordering::SeqCst) }
     }
 
     /// Notes that a call of this node ended without a response.
-    pub(super) fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         self.abandoned.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Whether a marker may be appended. Must be called under the partition's lock, so that the
     /// retry's marker cannot land between this check and the append.
-    pub(super) fn admit(&self, attempt: Attempt) -> bool {
+    pub(crate) fn admit(&self, attempt: Attempt) -> bool {
         let mut highest = self.highest.lock();
         let highest = highest.entry(attempt.sender).or_insert(attempt);
         *highest = attempt.max(*highest);

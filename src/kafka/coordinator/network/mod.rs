@@ -1,10 +1,12 @@
 //! Calls between the coordinators of different nodes.
 
-use super::attempts::Attempt;
+pub(crate) mod attempts;
+
+use super::network::attempts::Attempt;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::share::api::{Key, Listed, Operation};
-use crate::share::machine::Outcomes;
-use crate::surroundings::Surroundings;
+use crate::runtime::surroundings::Surroundings;
+use crate::share_state::api::{Key, Listed, Operation};
+use crate::share_state::machine::Outcomes;
 use crate::txn::Producer;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::env::sync::Mutex;
@@ -60,10 +62,10 @@ impl Message for PeerRequest {
 /// Adds partitions to a transaction, or verifies that they were added.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Enlistment {
-    pub(super) transactional_id: String,
-    pub(super) producer: Producer,
-    pub(super) add: bool,
-    pub(super) partitions: Vec<TopicPartition>,
+    pub(crate) transactional_id: String,
+    pub(crate) producer: Producer,
+    pub(crate) add: bool,
+    pub(crate) partitions: Vec<TopicPartition>,
 }
 
 /// A call about share groups. Variants are only ever appended.
@@ -138,7 +140,7 @@ impl Network {
         }
     }
 
-    pub(super) async fn serve(
+    pub(crate) async fn serve(
         &self,
         handler: impl Future<Output = Option<Payload>> + Send + 'static,
     ) -> Result<Payload, Declined> {
@@ -149,7 +151,7 @@ impl Network {
     }
 }
 
-pub(super) fn unserved() -> Declined {
+pub(crate) fn unserved() -> Declined {
     Declined("the transaction call was not completed".to_owned())
 }
 

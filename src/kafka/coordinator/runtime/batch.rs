@@ -1,7 +1,7 @@
 //! Converts between a state machine's records and record batches.
 
-use super::machine::{Encoded, Entry, ReplayError};
 use crate::limits::GROUP_BATCH_BYTES_MAX;
+use crate::machine::{Encoded, Entry, ReplayError};
 use bytes::Bytes;
 use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
@@ -14,7 +14,7 @@ const RECORD_BYTES_AROUND: usize = 32;
 
 /// One batch with all records, so that all are stored or none. With a producer, the batch is part
 /// of that producer's transaction.
-pub(super) fn pack(
+pub(crate) fn pack(
     records: &[Encoded],
     time: TimestampMs,
     producer: Option<(ProducerId, ProducerEpoch)>,
@@ -36,13 +36,13 @@ pub(super) fn pack(
 /// A stored record that cannot be decoded. Serving without it could lose offsets or transactions.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed record at offset {offset}: {reason}")]
-pub(super) struct Malformed {
+pub(crate) struct Malformed {
     offset: Offset,
     reason: String,
 }
 
 /// Passes the entries of `batches` to `each`, in order. Returns the offset after the last whole batch.
-pub(super) fn unpack(
+pub(crate) fn unpack(
     batches: &Bytes,
     mut each: impl FnMut(Entry) -> Result<(), ReplayError>,
 ) -> Result<Option<Offset>, Malformed> {

@@ -5,8 +5,8 @@
 //! certain of its whole log.
 
 use super::batch::{Malformed, unpack};
-use super::machine::Machine;
 use crate::limits::GROUP_STALLED_LOOK_MS;
+use crate::machine::Machine;
 use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -20,7 +20,7 @@ const GROUP_LOAD_BYTES: usize = 4 * 1024 * 1024;
 
 /// Why the state could not be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     /// The partition says why.
     #[error(transparent)]
     Partition(#[from] partition::Error),
@@ -36,7 +36,7 @@ pub(super) enum Error {
 }
 
 /// Replays the whole log into `machine`, as the leader of `epoch`.
-pub(super) async fn load<M: Machine>(
+pub(crate) async fn load<M: Machine>(
     partition: &Arc<Partition>,
     epoch: LeaderEpoch,
     mut machine: M,

@@ -3,12 +3,21 @@
 //! `shard` joins a state machine to its partition, `loader` replays it, `oversight` follows
 //! leaderships, and `topic` creates the topic.
 
+pub(crate) mod batch;
+pub(crate) mod loader;
+pub(crate) mod oversight;
+pub mod shard;
+pub(crate) mod source;
+pub(crate) mod surroundings;
+pub mod topic;
+pub(crate) mod topics;
+
 use super::Error;
 use super::machine::{Encoded, Machine};
 use super::roles::{Role, Roles};
-use super::shard::Shard;
-use super::source::Source;
-use super::topic::{self, TopicSpec};
+use super::runtime::shard::Shard;
+use super::runtime::source::Source;
+use super::runtime::topic::TopicSpec;
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;

@@ -1,8 +1,8 @@
 //! Begins and ends shards as leaderships come and go, and tells them of topics that change.
 
-use super::machine::Machine;
-use super::runtime::Runtime;
+use super::Runtime;
 use super::topics::change;
+use crate::machine::Machine;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;

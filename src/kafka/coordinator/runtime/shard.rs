@@ -7,12 +7,12 @@
 //! - An effect starts after its records are committed, and reports only to the shard that started it.
 
 use super::batch::pack;
-use super::machine::{Entry, Machine, Now, Output, Ticket, TopicsChange};
-use super::runtime::{Driver, Local};
 use super::source::Source;
 use super::topics::ImageTopics;
-use super::{Error, loader};
+use super::{Driver, Local, loader};
+use crate::Error;
 use crate::limits::GROUP_STALLED_LOOK_MS;
+use crate::machine::{Entry, Machine, Now, Output, Ticket, TopicsChange};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::spawn;
 use purlin_base::types::LeaderEpoch;
@@ -101,14 +101,14 @@ struct Reply<M: Machine> {
 
 /// Why a request that writes as part of a transaction failed.
 #[derive(Debug)]
-pub(super) enum TxnWriteError {
+pub(crate) enum TxnWriteError {
     Shard(Error),
     /// The producer was fenced, or its transaction has ended.
     Rejected(AppendError),
 }
 
 impl<M: Machine> Shard<M> {
-    pub(super) fn new(
+    pub(crate) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
         local: &Local,
@@ -129,25 +129,25 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Begins to read the state, and serves once that is done.
-    pub(super) fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         spawn::spawn("coordinator shard", Arc::clone(self).run());
     }
 
-    pub(super) fn epoch(&self) -> LeaderEpoch {
+    pub(crate) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    pub(super) fn partition(&self) -> &Partition {
+    pub(crate) fn partition(&self) -> &Partition {
         &self.partition
     }
 
     /// Whether the shard belongs to this leadership of this very partition.
-    pub(super) fn is_of(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn is_of(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
         Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
     }
 
     /// Whether the shard has failed, and it is time to load it again.
-    pub(super) fn is_due_again(&self) -> bool {
+    pub(crate) fn is_due_again(&self) -> bool {
         let now_ms = self.clock.monotonic_ms();
         matches!(*self.lock(), State::Over { again_at_ms, .. } if again_at_ms <= now_ms)
     }
@@ -169,18 +169,18 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Waits until the state is there, or cannot be had.
-    pub(super) async fn settled(&self) {
+    pub(crate) async fn settled(&self) {
         // The sender lives as long as the shard.
         let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await;
     }
 
     /// Resolves when an effect completes, or the shard ends, after this call.
-    pub(super) fn effect_done(&self) -> Notified<'_> {
+    pub(crate) fn effect_done(&self) -> Notified<'_> {
         self.effect_done.notified()
     }
 
     /// Ends the shard. Who waits for an answer looks for the coordinator again.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.over(&mut self.lock(), None);
     }
 
@@ -304,7 +304,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Tells the state machine of topics that changed.
-    pub(super) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
+    pub(crate) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return };
         // The newest image: a commit may have been taken for a topic that an older one does not know.
@@ -322,7 +322,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// As [`Self::call`], but the records become part of the transaction that `guard` names.
-    pub(super) async fn call_in_transaction(
+    pub(crate) async fn call_in_transaction(
         self: &Arc<Self>,
         request: M::Request,
         guard: &TxnGuard,
@@ -340,7 +340,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Appends a transaction marker, and applies it to the state machine.
-    pub(super) fn append_marker(
+    pub(crate) fn append_marker(
         &self,
         marker: &Marker,
         is_current: &dyn Fn(LeaderEpoch) -> bool,
@@ -517,7 +517,7 @@ impl<M: Machine> Shard<M> {
 
 /// What an error of the partition means for whoever asked the coordinator (as Kafka has it: too few
 /// replicas and timeouts ask for patience, everything else for another look for the coordinator).
-pub(super) fn meaning(error: &partition::Error) -> Error {
+pub(crate) fn meaning(error: &partition::Error) -> Error {
     use partition::Error as E;
     match error {
         E::Timeout

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 /// The part of [`metadata::Handle`] that coordinators use.
 #[derive(Debug, Clone)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Quorum(purlin_metadata::Handle),
     Simulated(Arc<Surroundings>),
 }
 
 impl Source {
-    pub(super) fn image(&self) -> Arc<Image> {
+    pub(crate) fn image(&self) -> Arc<Image> {
         match self {
             Self::Quorum(handle) => handle.image(),
             Self::Simulated(surroundings) => surroundings.image(),
         }
     }
 
-    pub(super) fn may_be_fenced(&self) -> bool {
+    pub(crate) fn may_be_fenced(&self) -> bool {
         match self {
             Self::Quorum(handle) => handle.may_be_fenced(),
             Self::Simulated(surroundings) => !surroundings.has_lease(),
@@ -27,14 +27,14 @@ impl Source {
     }
 
     /// `None` in the simulation, which delivers each change itself.
-    pub(super) fn subscribe(&self) -> Option<Subscription> {
+    pub(crate) fn subscribe(&self) -> Option<Subscription> {
         match self {
             Self::Quorum(handle) => Some(handle.subscribe()),
             Self::Simulated(_) => None,
         }
     }
 
-    pub(super) async fn propose(
+    pub(crate) async fn propose(
         &self,
         command: Command,
     ) -> Result<Response, purlin_metadata::Error> {

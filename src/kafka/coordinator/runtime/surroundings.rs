@@ -21,7 +21,7 @@ pub struct PeerCall {
 /// The metadata, lease and network of one simulated process.
 #[derive(Debug)]
 pub struct Surroundings {
-    pub(super) node_id: NodeId,
+    pub(crate) node_id: NodeId,
     state: Mutex<State>,
 }
 
@@ -59,7 +59,7 @@ impl Surroundings {
         std::mem::take(&mut self.state.lock().calls)
     }
 
-    pub(super) async fn call(&self, to: NodeId, request: Payload) -> Option<Payload> {
+    pub(crate) async fn call(&self, to: NodeId, request: Payload) -> Option<Payload> {
         let (reply, response) = oneshot::channel();
         self.state.lock().calls.push(PeerCall { to, request, reply });
         response.await.ok()

@@ -1,8 +1,8 @@
 //! The internal topics: created on first use, with a replication factor that follows the cluster.
 
-use super::machine::Machine;
-use super::runtime::Runtime;
+use super::Runtime;
 use crate::limits::INTERNAL_REPLICAS_MAX;
+use crate::machine::Machine;
 use purlin_base::env::rng;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;
@@ -26,7 +26,7 @@ pub const SCHEMAS_TOPIC: &str = "__purlin_schemas";
 
 /// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so that tools
 /// which look for that partition find it.
-pub(super) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
+pub(crate) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
     let hash = group
         .encode_utf16()
         .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
@@ -97,7 +97,7 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Gives the topic more replicas once there are more nodes. The controller's node does it.
-    pub(super) async fn raise_replication_factor(&self) {
+    pub(crate) async fn raise_replication_factor(&self) {
         let image = self.local.metadata.image();
         let most = match self.spec.replicas {
             Replicas::UpTo(most) => most,

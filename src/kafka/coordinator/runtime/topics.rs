@@ -1,6 +1,6 @@
 //! The topics of an image, as the rules look at them.
 
-use super::machine::{Topic, Topics, TopicsChange};
+use crate::machine::{Topic, Topics, TopicsChange};
 use purlin_base::protocol::Str;
 use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -12,7 +12,7 @@ use purlin_metadata::state::{self, Delta, TopicChange};
 
 /// The topics of one image.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ImageTopics<'a>(pub(super) &'a Image);
+pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image);
 
 fn seen(topic: &state::Topic) -> Topic {
     Topic {
@@ -111,7 +111,7 @@ impl Topics for ImageTopics<'_> {
 }
 
 /// What a delta means for groups; nothing if it does not concern them.
-pub(super) fn change(image: &Image, delta: &Delta) -> Option<TopicsChange> {
+pub(crate) fn change(image: &Image, delta: &Delta) -> Option<TopicsChange> {
     let mut change = TopicsChange::default();
     for (id, what) in &delta.topics {
         match what {

@@ -4,12 +4,12 @@
 //! joins until the change is stored.
 
 use super::Shares;
-use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
 use crate::error::Refusal;
 use crate::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
 use crate::groups::{GroupRequest, GroupResponse};
 use crate::limits::GROUP_RESPONSE_BYTES_MAX;
 use crate::limits::share::RANGES_MAX;
+use crate::share_state::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;

@@ -1,7 +1,7 @@
 //! The share-partitions whose members do not keep up, as their leaders have lately reported.
 
-use super::api::Key;
 use crate::limits::share::SHARED_PARTITIONS_MAX;
+use crate::share_state::api::Key;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{PartitionIndex, TopicId};

@@ -4,10 +4,10 @@
 //! which the shard appends as one batch.
 
 use super::Shares;
-use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
-use super::machine::Outcomes;
 use crate::limits::share::{LISTED_BYTES_MAX, LISTING_WAIT_MS_MAX, RETRY_MS, STEP_BYTES};
-use crate::transactions::network::{Bounds, PeerRequest, ShareCall};
+use crate::network::{Bounds, PeerRequest, ShareCall};
+use crate::share_state::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
+use crate::share_state::machine::Outcomes;
 use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;

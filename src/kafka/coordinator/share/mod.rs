@@ -10,39 +10,33 @@
 //!   cannot revive a deleted group.
 
 mod admin;
-pub(crate) mod api;
 mod backlogs;
 mod calls;
-mod index;
-pub(crate) mod machine;
-mod ranges;
-mod record;
-mod store;
-#[cfg(test)]
-mod tests;
 
 pub use crate::error::Refusal;
+pub use crate::share_state::api::Claimed;
+pub use crate::share_state::api::DeadLetterMark;
+pub use crate::share_state::api::Expired;
+pub use crate::share_state::api::IndexPage;
+pub use crate::share_state::api::Key;
+pub use crate::share_state::api::Progress;
+pub use crate::share_state::api::Range;
+pub use crate::share_state::api::RecordState;
+pub use crate::share_state::api::StateError;
+pub use crate::share_state::api::Token;
+pub use crate::share_state::api::Write;
+pub(crate) use crate::share_state::api::{Holds, Listed};
+pub use crate::share_state::ranges::Ranges;
 pub use admin::Reset;
-pub use api::Claimed;
-pub use api::DeadLetterMark;
-pub use api::Expired;
-pub use api::IndexPage;
-pub use api::Key;
-pub use api::Progress;
-pub use api::Range;
-pub use api::RecordState;
-pub use api::StateError;
-pub use api::Token;
-pub use api::Write;
-pub(crate) use api::{Holds, Listed};
-pub use ranges::Ranges;
 
 use super::SHARE_STATE_TOPIC;
 use super::group::Groups;
+use super::network::Network;
 use super::runtime::Runtime;
-use super::topic::{Replicas, TopicSpec};
-use super::transactions::network::Network;
-use api::{Operation, Outcome};
+use super::runtime::topic::{Replicas, TopicSpec};
+use crate::share_state::api::{Operation, Outcome};
+use crate::share_state::machine;
+use crate::share_state::store::Store;
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
@@ -52,7 +46,6 @@ use purlin_settings::config::BrokerConfig;
 use purlin_settings::{Only, broker};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use store::Store;
 
 /// This node's access to share groups.
 #[derive(Debug)]
@@ -206,6 +199,6 @@ impl Shares {
 
 /// The state machine alone, for the simulation of delivery.
 pub mod pure {
-    pub use super::api::{Operation, Outcome};
-    pub use super::store::{Batch, Store};
+    pub use crate::share_state::api::{Operation, Outcome};
+    pub use crate::share_state::store::{Batch, Store};
 }

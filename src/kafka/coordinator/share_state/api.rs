@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Bytes that a range takes at most, in memory or encoded.
-pub(super) const RANGE_BYTES: usize = 32;
+pub(crate) const RANGE_BYTES: usize = 32;
 
 /// About the bytes of a stored range, with its share of a block.
-pub(super) const STORED_RANGE_BYTES: usize = 6;
+pub(crate) const STORED_RANGE_BYTES: usize = 6;
 
 /// Bytes of an operation or a row, besides its group's name and its ranges.
-pub(super) const ROW_BYTES: usize = 128;
+pub(crate) const ROW_BYTES: usize = 128;
 
 /// A share-partition: one group's view of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub enum RecordState {
 
 impl RecordState {
     /// Kafka's number for the state, if Kafka has that state.
-    pub(super) fn number(self) -> u8 {
+    pub(crate) fn number(self) -> u8 {
         match self {
             Self::Available => 0,
             Self::Acquired(_) => 1,
@@ -55,7 +55,7 @@ impl RecordState {
         }
     }
 
-    pub(super) fn of_number(number: u8, member: impl FnOnce() -> Option<[u8; 8]>) -> Option<Self> {
+    pub(crate) fn of_number(number: u8, member: impl FnOnce() -> Option<[u8; 8]>) -> Option<Self> {
         Some(match number {
             0 => Self::Available,
             1 => Self::Acquired(member()?),
@@ -68,11 +68,11 @@ impl RecordState {
         })
     }
 
-    pub(super) fn needs_letter(self) -> bool {
+    pub(crate) fn needs_letter(self) -> bool {
         matches!(self, Self::Archiving | Self::Removed)
     }
 
-    pub(super) fn is_finished(self) -> bool {
+    pub(crate) fn is_finished(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
 }
@@ -88,7 +88,7 @@ pub struct Range {
 }
 
 impl Range {
-    pub(super) fn len(&self) -> i64 {
+    pub(crate) fn len(&self) -> i64 {
         self.last.since(self.first) + 1
     }
 }
@@ -108,7 +108,7 @@ pub(crate) type Holds = BTreeMap<(TopicId, PartitionIndex), Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token(pub(super) i64);
+pub struct Token(pub(crate) i64);
 
 /// A share-partition's state, as its new owner receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ pub struct IndexPage {
 }
 
 impl IndexPage {
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         ROW_BYTES + self.bytes.len()
     }
 }
@@ -297,7 +297,7 @@ pub enum Outcome {
 }
 
 impl Operation {
-    pub(super) fn group(&self) -> &str {
+    pub(crate) fn group(&self) -> &str {
         match self {
             Self::Initialize { group, .. }
             | Self::Delete { group, .. }
@@ -319,7 +319,7 @@ impl Operation {
         }
     }
 
-    pub(super) fn is_read(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         matches!(
             self,
             Self::Check { .. }
@@ -331,7 +331,7 @@ impl Operation {
     }
 
     /// An upper bound of its encoded size.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let items = match self {
             Self::Initialize { topics, .. } => topics.len(),
             Self::Write(Write { ranges, .. })
@@ -351,7 +351,7 @@ impl Operation {
 
 impl Outcome {
     /// An upper bound of its encoded size.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Done | Self::Unfinished | Self::Claimed | Self::InitialEpoch(_) => 0,
             Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
@@ -364,12 +364,12 @@ impl Outcome {
 }
 
 impl Progress {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         ROW_BYTES + size_of_val(self.finished.as_slice())
     }
 
     /// Follows retention, and returns the unfinished offsets below `end`; `None` without a start.
-    pub(super) fn lag(&mut self, log_start: Offset, end: Offset) -> Option<i64> {
+    pub(crate) fn lag(&mut self, log_start: Offset, end: Offset) -> Option<i64> {
         let mut start = self.start?.max(log_start);
         self.finished.retain(|(first, last)| {
             let is_above = *first > start;

@@ -18,18 +18,18 @@ const BYTES_MAX: usize = 128 * 1024 * 1024;
 const READ_BYTES: usize = STEP_BYTES / 2;
 
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Indexes {
+pub(crate) struct Indexes {
     pages: BTreeMap<(Key, Offset), IndexPage>,
     bytes: usize,
 }
 
 impl Indexes {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Replaces a page, or deletes it if `bytes` is empty.
-    pub(super) fn set(&mut self, key: &Key, first: Offset, bytes: &[u8]) {
+    pub(crate) fn set(&mut self, key: &Key, first: Offset, bytes: &[u8]) {
         let page_key = (key.clone(), first);
         self.bytes -= self.pages.remove(&page_key).map_or(0, |old| old.size());
         if !bytes.is_empty() {
@@ -41,7 +41,7 @@ impl Indexes {
     }
 
     /// Applies a change, and returns its record; `None` if there is no space for it.
-    pub(super) fn write(&mut self, key: &Key, page: IndexPage) -> Option<Encoded> {
+    pub(crate) fn write(&mut self, key: &Key, page: IndexPage) -> Option<Encoded> {
         let replaced = self.pages.get(&(key.clone(), page.first)).map_or(0, IndexPage::size);
         if !page.bytes.is_empty() && self.bytes - replaced + page.size() > BYTES_MAX {
             return None;
@@ -55,7 +55,7 @@ impl Indexes {
         })
     }
 
-    pub(super) fn read(&self, key: &Key, from: Offset) -> Outcome {
+    pub(crate) fn read(&self, key: &Key, from: Offset) -> Outcome {
         let mut pages = Vec::new();
         let mut bytes = 0;
         for (_, page) in self.pages.range((key.clone(), from)..=(key.clone(), Offset(i64::MAX))) {
@@ -69,7 +69,7 @@ impl Indexes {
     }
 
     /// Deletes one page of the group and topic of `key`, and returns its tombstone.
-    pub(super) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
+    pub(crate) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
         let lowest = (Key { partition: PartitionIndex(0), ..key.clone() }, Offset(i64::MIN));
         let (found, first) =
             self.pages.range(lowest..).next().map(|(page_key, _)| page_key.clone())?;

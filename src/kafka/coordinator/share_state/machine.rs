@@ -76,7 +76,7 @@ impl Machine for Store {
 
 /// Creates empty stores.
 #[derive(Debug)]
-pub(super) struct Stores;
+pub(crate) struct Stores;
 
 impl Driver<Store> for Stores {
     fn create(&self) -> Store {

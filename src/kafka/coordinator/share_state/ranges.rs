@@ -121,20 +121,20 @@ impl Ranges {
         self.blocks.iter().flat_map(Block::iter)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn packed_bytes(&self) -> usize {
+    pub(crate) fn packed_bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn finished_offsets(&self) -> i64 {
+    pub(crate) fn finished_offsets(&self) -> i64 {
         self.blocks.iter().map(|block| block.finished).sum()
     }
 
     /// The ranges in Archiving that end at or above `from`.
-    pub(super) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
+    pub(crate) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
         let blocks =
             self.blocks[self.block_index(from)..].iter().filter(|block| block.has_archiving);
         blocks
@@ -148,7 +148,7 @@ impl Ranges {
 
     /// Lays `changes` over the ranges, in order, and drops what is below the start. Returns the
     /// start, past any finished prefix.
-    pub(super) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
+    pub(crate) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
                 // With the blocks of both neighbours, so that equal ranges always join.
@@ -207,7 +207,7 @@ impl Ranges {
     }
 
     /// Each block after its length.
-    pub(super) fn pack(&self) -> Vec<u8> {
+    pub(crate) fn pack(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.bytes + 2 * self.blocks.len());
         for block in &self.blocks {
             put_varint(&mut out, block.bytes.len() as u64);
@@ -217,7 +217,7 @@ impl Ranges {
     }
 
     /// Packs changes as they are, with those that only clear a range. `None` unless they ascend.
-    pub(super) fn pack_changes(changes: &[Range]) -> Option<Vec<u8>> {
+    pub(crate) fn pack_changes(changes: &[Range]) -> Option<Vec<u8>> {
         let ascend = changes.first()?.first >= Offset::ZERO
             && changes.is_sorted_by(|before, after| before.last < after.first);
         ascend.then(|| {
@@ -228,7 +228,7 @@ impl Ranges {
     }
 
     /// `None` if the bytes are malformed.
-    pub(super) fn unpack(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn unpack(mut bytes: &[u8]) -> Option<Self> {
         let mut all = Self::default();
         let mut ranges = Vec::new();
         while !bytes.is_empty() {

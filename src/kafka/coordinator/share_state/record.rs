@@ -9,11 +9,11 @@ use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-pub(super) const TOKENS: i16 = 100;
-pub(super) const TOPIC: i16 = 101;
-pub(super) const SNAPSHOT: i16 = 102;
-pub(super) const UPDATE: i16 = 103;
-pub(super) const PAGE: i16 = 104;
+pub(crate) const TOKENS: i16 = 100;
+pub(crate) const TOPIC: i16 = 101;
+pub(crate) const SNAPSHOT: i16 = 102;
+pub(crate) const UPDATE: i16 = 103;
+pub(crate) const PAGE: i16 = 104;
 
 request!(@message KeyLayout, i16::MAX);
 request!(@message Count, 0);
@@ -110,23 +110,23 @@ pub enum Malformed {
 }
 
 impl KeyLayout {
-    pub(super) fn of(key: &Key, slot: i16) -> Self {
+    pub(crate) fn of(key: &Key, slot: i16) -> Self {
         let group = Str::from(&*key.group);
         let topic = key.topic;
         let partition = key.partition;
         Self { group, topic, partition, slot, ..Default::default() }
     }
 
-    pub(super) fn with(&self, kind: i16, value: &impl Message) -> Encoded {
+    pub(crate) fn with(&self, kind: i16, value: &impl Message) -> Encoded {
         Encoded { key: versioned(kind, self), value: Some(versioned(0, value)) }
     }
 
-    pub(super) fn tombstone(&self, kind: i16) -> Encoded {
+    pub(crate) fn tombstone(&self, kind: i16) -> Encoded {
         Encoded { key: versioned(kind, self), value: None }
     }
 
     /// `None` for a kind that this release does not know.
-    pub(super) fn read(bytes: Bytes) -> Result<Option<(i16, Self)>, DecodeError> {
+    pub(crate) fn read(bytes: Bytes) -> Result<Option<(i16, Self)>, DecodeError> {
         let mut reader = Reader::new(bytes);
         let kind = i16::from_be_bytes(reader.array()?);
         let is_known = (TOKENS..=PAGE).contains(&kind);
@@ -135,7 +135,7 @@ impl KeyLayout {
 }
 
 /// A later version begins with the fields of version 0.
-pub(super) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
+pub(crate) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes);
     let _version: [u8; 2] = reader.array()?;
     M::decode(&mut reader, 0)
@@ -159,7 +159,7 @@ impl From<Range> for RangeLayout {
 }
 
 impl RangeLayout {
-    pub(super) fn parse(&self) -> Result<Range, Malformed> {
+    pub(crate) fn parse(&self) -> Result<Range, Malformed> {
         let is_valid = self.first <= self.last && self.last.0 < i64::MAX;
         let state =
             RecordState::of_number(self.state.cast_unsigned(), || Some(self.member.to_be_bytes()));

@@ -208,7 +208,7 @@ impl Key {
 }
 
 impl Store {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.indexes.bytes()
     }
 
@@ -566,7 +566,7 @@ impl Store {
     }
 
     /// The share-partitions that have a start offset, of the partitions that `is_wanted` selects.
-    pub(super) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<Listed> {
+    pub(crate) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<Listed> {
         let mut listed = Vec::new();
         for ((group, topic), state) in &self.topics {
             for (partition, stored) in &state.partitions {
@@ -582,16 +582,16 @@ impl Store {
     }
 
     /// Schedules the state of deleted topics for [`Self::sweep`].
-    pub(super) fn note_deleted(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
+    pub(crate) fn note_deleted(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
         self.obsolete.extend(self.topics.keys().filter(|(_, id)| is_deleted(*id)).cloned());
     }
 
-    pub(super) fn needs_sweep(&self) -> bool {
+    pub(crate) fn needs_sweep(&self) -> bool {
         !self.obsolete.is_empty()
     }
 
     /// Deletes as much state of deleted topics as fits the batch.
-    pub(super) fn sweep(&mut self, batch: &mut Batch) {
+    pub(crate) fn sweep(&mut self, batch: &mut Batch) {
         while let Some((group, topic)) = self.obsolete.first().cloned()
             && self.delete_topic(&group, topic, batch)
         {

@@ -1,10 +1,10 @@
 //! Delivers a decided transaction's markers to the leaders of its partitions.
 
-use super::attempts::{Attempt, Attempts};
-use super::network::{Network, PeerRequest};
 use crate::OFFSETS_TOPIC;
 use crate::group::Groups;
 use crate::limits::txn::MARKER_COMMIT_MS;
+use crate::network::attempts::{Attempt, Attempts};
+use crate::network::{Network, PeerRequest};
 use crate::roles::Role;
 use crate::runtime::{Driver, Runtime};
 use crate::txn::{Completion, Config, Request, TxnShard};

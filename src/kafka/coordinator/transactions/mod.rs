@@ -1,28 +1,27 @@
 //! The shell around [`super::txn`]: serves clients, verifies writes for partition leaders, and
 //! delivers markers.
 
-mod attempts;
 mod markers;
-pub(crate) mod network;
 mod pause;
 
-pub use network::Network;
+pub use crate::network::Network;
 
 use super::group::record::Record;
 use super::group::{Groups, OF_DELETED_TOPIC};
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
-use super::shard::{Shard, TxnWriteError, meaning};
+use super::runtime::shard::{Shard, TxnWriteError, meaning};
+use super::runtime::topic::{Replicas, TopicSpec};
 use super::share::Shares;
-use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
 use crate::limits::txn::ID_BYTES_MAX;
+use crate::network;
+use crate::network::{Enlistment, PeerRequest};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
-use network::{Enlistment, PeerRequest};
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
 use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use purlin_base::protocol::records::decode_records;

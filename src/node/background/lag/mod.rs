@@ -13,7 +13,7 @@ mod leader;
 mod next_records;
 mod threat;
 
-pub(super) use leader::serve_peer;
+pub(crate) use leader::serve_peer;
 
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use leader::Extent;
@@ -49,30 +49,30 @@ type Extents = BTreeMap<PartitionId, Extent>;
 
 /// One group in one topic.
 #[derive(Debug)]
-pub(super) struct Reading {
-    pub(super) group: Str,
-    pub(super) topic: Str,
-    pub(super) position: GroupPosition,
+pub(crate) struct Reading {
+    pub(crate) group: Str,
+    pub(crate) topic: Str,
+    pub(crate) position: GroupPosition,
     /// This and the next are only set for an active group.
-    pub(super) threat: Option<Threat>,
-    pub(super) has_lost_recently: bool,
+    pub(crate) threat: Option<Threat>,
+    pub(crate) has_lost_recently: bool,
     lost_at: TimestampMs,
 }
 
 /// The last look, and what it has read.
 #[derive(Debug, Default)]
-pub(super) struct Lags {
+pub(crate) struct Lags {
     readings: Mutex<Arc<Vec<Reading>>>,
     next_records: Mutex<NextRecords>,
 }
 
 impl Lags {
-    pub(super) fn readings(&self) -> Arc<Vec<Reading>> {
+    pub(crate) fn readings(&self) -> Arc<Vec<Reading>> {
         Arc::clone(&self.readings.lock())
     }
 
     /// The age of the next record after each offset.
-    pub(super) async fn ages_ms(
+    pub(crate) async fn ages_ms(
         &self,
         node: &Handles,
         offsets: &[CommittedAt],
@@ -219,8 +219,8 @@ fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
 }
 
 /// Looks every few seconds, until the shutdown.
-pub(super) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
-    while super::tasks::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
+pub(crate) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
+    while crate::tasks::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
         tokio::select! {
             () = shutdown.wait() => return,
             () = lags.look(&node) => {}

@@ -1,7 +1,7 @@
 //! Background work that keeps stored records intact: scrub, repair from peers or the bucket, `durable-offsets`.
 
 use super::super::cleaner::Throttle;
-use super::super::reconcile::Reconciler;
+use crate::replicas::reconcile::Reconciler;
 use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;

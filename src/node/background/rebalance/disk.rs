@@ -1,6 +1,6 @@
 //! Keeps the metadata informed of this node's disk.
 
-use super::super::reconcile::Reconciler;
+use crate::replicas::reconcile::Reconciler;
 use purlin_base::env::{spawn, usage};
 use purlin_metadata::Image;
 use purlin_metadata::state::rebalance::Disk;

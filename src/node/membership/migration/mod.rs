@@ -15,10 +15,10 @@ mod decision;
 mod peer_poll;
 mod waiting;
 
-pub(super) use waiting::Migration;
+pub(crate) use waiting::Migration;
 
-use super::Error;
-use super::data_dir::{self, DataDir};
+use crate::Error;
+use crate::data_dir::{self, DataDir};
 use decision::{Decision, Facts};
 use peer_poll::PeerPoll;
 use purlin_base::env::disk::Disk;
@@ -41,13 +41,13 @@ const GUEST: NodeId = NodeId(i32::MAX);
 
 /// Whether the directory holds a member from before the previous version. A joiner gets its metadata
 /// from a cluster that needs no migration, whatever its directory says.
-pub(super) fn is_old(dir: &DataDir) -> bool {
+pub(crate) fn is_old(dir: &DataDir) -> bool {
     dir.version_gate().version().needs_migration() && dir.joining().is_none()
 }
 
 /// Refuses to start an old directory beside an older release, unless the cluster needs no migration.
 /// Faults of the directory are left to the steps that open it.
-pub(super) async fn check_directory(
+pub(crate) async fn check_directory(
     config: &NodeConfig,
     disk: &Arc<dyn Disk>,
 ) -> Result<(), Error> {
@@ -68,14 +68,14 @@ pub(super) async fn check_directory(
 }
 
 /// A joiner that asks about a cluster before it has an id there.
-pub(super) struct Guest {
+pub(crate) struct Guest {
     node: NodeId,
     trust: Option<Arc<Trust>>,
 }
 
 impl Guest {
     /// A secure joiner asks with a certificate from `source`, which stays in memory.
-    pub(super) fn new(root: &Path, source: Option<Source>, allows_plaintext: bool) -> Self {
+    pub(crate) fn new(root: &Path, source: Option<Source>, allows_plaintext: bool) -> Self {
         // A caller must have the id that its certificate names.
         let node = match &source {
             Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST),
@@ -89,7 +89,7 @@ impl Guest {
     }
 
     /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
-    pub(super) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
+    pub(crate) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
         let mut poll = self.poll();
         match poll.settle(&seed_addresses(seeds), newcomer()).await {
             // The admission waits for a controller, or says why the seeds reject this node.
@@ -99,7 +99,7 @@ impl Guest {
     }
 
     /// As [`Self::check_seeds`], but asks only once, because the join itself waits for a controller.
-    pub(super) async fn check_seed(&self, seed: &HostPort) -> Result<(), Error> {
+    pub(crate) async fn check_seed(&self, seed: &HostPort) -> Result<(), Error> {
         let mut poll = self.poll();
         let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
         if matches!(facts.decide(), Decision::Refuse) { Err(poll.refusal()) } else { Ok(()) }
@@ -112,7 +112,7 @@ impl Guest {
 
 /// As [`Guest::check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
 /// down during that check.
-pub(super) async fn check_admission(
+pub(crate) async fn check_admission(
     own: Own,
     seed: HostPort,
     trust: Option<Arc<Trust>>,

@@ -3,11 +3,12 @@
 use super::decision::{Decision, Facts};
 use super::peer_poll::{PAUSE, PeerPoll};
 use super::{member_addresses, read_log, seed_addresses};
+use crate::Error;
 use crate::data_dir::DataDir;
-use crate::peers::PoolPeers;
-use crate::replica_service::ReplicaService;
-use crate::version::Recorder;
-use crate::{Error, discovery};
+use crate::membership::discovery;
+use crate::membership::peers::PoolPeers;
+use crate::membership::version::Recorder;
+use crate::network::replica_service::ReplicaService;
 use futures::future::join_all;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;

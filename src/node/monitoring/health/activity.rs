@@ -1,6 +1,6 @@
 //! The last few minutes of this node's traffic, so that the console's charts start filled.
 
-use super::super::running::Services;
+use super::super::services::Services;
 use purlin_admin_api::health::{Activity, Sample};
 use purlin_base::env::sync::Mutex;
 use purlin_broker::kafka::Metrics;

@@ -1,8 +1,7 @@
 //! Findings of the replica audit.
 
-use super::super::audit::Mark;
 use super::partitions::listing;
-use crate::audit::Auditor;
+use crate::replicas::audit::{Auditor, Mark};
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 

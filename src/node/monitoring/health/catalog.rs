@@ -1,9 +1,9 @@
 //! Findings of a node that cannot keep the catalog or the restore point in the bucket current.
 
-use super::super::running::Services;
-use crate::limits::backup::CATALOG_STALE_MS;
+use super::super::services::Services;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
+use purlin_catalog::limits::CATALOG_STALE_MS;
 use std::time::Duration;
 
 pub(super) fn findings(services: &Services) -> Option<Finding> {

@@ -2,7 +2,7 @@
 //!
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
-use super::super::running::Services;
+use super::super::services::Services;
 use super::disk_state::{DiskState, Observation};
 use super::sync_speed::SyncSpeed;
 use crate::vitals::DiskFault;

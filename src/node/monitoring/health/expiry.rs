@@ -1,8 +1,8 @@
 //! Findings about what decides expiry: the nodes' defaults, and this node's clock.
 
-use super::super::clock::{CheckedClock, ClockStatus};
-use super::super::reconcile::{Fetchers, Reconciler};
 use super::partitions::listing;
+use crate::membership::clock::{CheckedClock, ClockStatus};
+use crate::replicas::reconcile::{Fetchers, Reconciler};
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::clock::Clock as _;

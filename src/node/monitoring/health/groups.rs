@@ -1,8 +1,7 @@
 //! Findings about the consumer groups that this node coordinates.
 
-use super::super::lag::Reading;
 use super::partitions::listing;
-use crate::lag::Lags;
+use crate::background::lag::{Lags, Reading};
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::{findings as codes, span};
 

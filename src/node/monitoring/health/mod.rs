@@ -1,25 +1,25 @@
 //! The node's one health assessment, behind `/readyz`, metrics and the report that tools request.
 
-pub(super) mod activity;
+pub(crate) mod activity;
 mod audit;
 mod catalog;
-pub(super) mod disk_monitor;
+pub(crate) mod disk_monitor;
 mod disk_state;
-pub(super) mod expiry;
+pub(crate) mod expiry;
 mod groups;
 mod links;
-pub(super) mod metadata_check;
+pub(crate) mod metadata_check;
 mod mirror_sites;
 mod mirrors;
-pub(super) mod partitions;
+pub(crate) mod partitions;
 mod queues;
 mod remote;
 mod sync_speed;
 mod throttles;
 mod transactions;
 
-use super::running::Services;
-use super::vitals::DiskFault;
+use super::services::Services;
+use crate::vitals::DiskFault;
 use futures::future::BoxFuture;
 use purlin_admin_api::audit::{Reply, Request};
 use purlin_admin_api::findings as codes;
@@ -38,7 +38,7 @@ use std::time::Duration;
 const PARTITION_SCAN_MS_MAX: u64 = 1_000;
 
 /// The finding of a node that is starting or stopping.
-pub(super) fn not_serving(message: &str) -> Finding {
+pub(crate) fn not_serving(message: &str) -> Finding {
     codes::NOT_SERVING.finding(message)
 }
 
@@ -82,7 +82,7 @@ fn no_quorum(services: &Services) -> String {
 }
 
 /// The findings about the node as a whole, which alone decide readiness. Never blocks.
-pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
+pub(crate) fn node_findings(services: &Services) -> Vec<Finding> {
     let mut all = Vec::new();
     let is_registered = services.broker.epoch() != BrokerEpoch::NONE;
     if !services.vitals.is_serving() {
@@ -181,7 +181,7 @@ pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
 }
 
 /// All findings, including those about single partitions.
-pub(super) async fn findings(services: &Arc<Services>) -> Vec<Finding> {
+pub(crate) async fn findings(services: &Arc<Services>) -> Vec<Finding> {
     assess(services).await.0
 }
 
@@ -216,9 +216,9 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
         all.extend(services.http.finding());
         all.extend(catalog::findings(services));
         all.extend(remote::findings(services));
-        all.extend(super::advertise::findings(&services.handles));
+        all.extend(crate::network::advertise::findings(&services.handles));
         all.extend(services.broker.seeds.finding(&services.broker));
-        all.extend(super::rebalance::findings(&services.metadata));
+        all.extend(crate::background::rebalance::findings(&services.metadata));
     }
     if services.vitals.conditions.is_disk_hung() {
         return (all, stalled);
@@ -233,7 +233,7 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
                 partitions::findings(&services.reconciler, &services.metadata),
                 transactions::findings(&services),
                 throttles::findings(&services.reconciler, &services.metadata),
-                super::rebalance::rack_findings(&services.metadata, &services.vitals),
+                crate::background::rebalance::rack_findings(&services.metadata, &services.vitals),
                 waiting,
             ];
             (found.concat(), names)

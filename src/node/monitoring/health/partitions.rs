@@ -1,6 +1,6 @@
 //! Findings about the replicas on this node. Takes every partition's lock.
 
-use super::super::reconcile::{Fetchers, Reconciler};
+use crate::replicas::reconcile::{Fetchers, Reconciler};
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::ordered::SortDyn as _;

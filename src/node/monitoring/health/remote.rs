@@ -1,18 +1,18 @@
 //! Findings about tiered storage. None makes a node unready: local writes and reads go on.
 
-use super::super::running::Services;
+use super::super::services::Services;
 use super::expiry;
 use super::partitions::listing;
 use crate::error::with_setting;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::ordered::CollectTree as _;
-use purlin_broker::tiering::{PartitionStatus, Status};
 use purlin_metadata::state::State;
 use purlin_metadata::state::configs::defaults::Difference;
 use purlin_metadata::state::configs::remote_url;
 use purlin_metadata::state::receipts::Coverage;
 use purlin_settings::broker::REMOTE_URL;
+use purlin_tiering::{PartitionStatus, Status};
 
 /// Milliseconds for which an upload may be due before it counts as lagging.
 const UPLOAD_LAG_MS_MAX: u64 = 300_000;

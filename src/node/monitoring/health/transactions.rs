@@ -1,6 +1,6 @@
 //! Findings about transactions and coordinators. Takes every partition's lock.
 
-use super::super::running::Services;
+use super::super::services::Services;
 use super::partitions::listing;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;

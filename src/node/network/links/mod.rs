@@ -25,13 +25,13 @@ const PING_MS_MAX: u64 = 4_000;
 
 /// This node's links.
 #[derive(Debug)]
-pub(super) struct Monitor(Mutex<Routes>);
+pub(crate) struct Monitor(Mutex<Routes>);
 
 /// A peer, and the node that a ping to it goes through.
 type Way = (NodeId, Option<NodeId>);
 
 impl Monitor {
-    pub(super) fn new(own: NodeId) -> Self {
+    pub(crate) fn new(own: NodeId) -> Self {
         Self(Mutex::new(Routes::new(own)))
     }
 
@@ -39,17 +39,17 @@ impl Monitor {
         self.0.lock()
     }
 
-    pub(super) fn respond(&self, sender: NodeId, ping: &Payload) -> Result<Payload, Declined> {
+    pub(crate) fn respond(&self, sender: NodeId, ping: &Payload) -> Result<Payload, Declined> {
         Ok(Payload::encode(&self.routes().respond(sender, &ping.decode()?)))
     }
 
     /// The peers whose link is broken, each with the node that relays instead.
-    pub(super) fn detours(&self) -> Vec<(NodeId, NodeId)> {
+    pub(crate) fn detours(&self) -> Vec<(NodeId, NodeId)> {
         self.routes().detours()
     }
 
     /// Runs until the shutdown.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self: Arc<Self>,
         metadata: purlin_metadata::Handle,
         pool: Pool,

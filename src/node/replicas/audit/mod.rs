@@ -18,7 +18,7 @@ mod requests;
 mod sessions;
 mod tally;
 
-pub(super) use sessions::Sessions;
+pub(crate) use sessions::Sessions;
 
 use super::counts::Count;
 use super::reconcile::Reconciler;
@@ -45,11 +45,11 @@ type PartitionId = (TopicId, PartitionIndex);
 
 /// This node's part in audits, as a leader and as a replica.
 #[derive(Debug)]
-pub(super) struct Auditor {
+pub(crate) struct Auditor {
     reconciler: Arc<Reconciler>,
     host: Arc<Handles>,
-    pub(super) sessions: Arc<Sessions>,
-    pub(super) counts: Counts,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) counts: Counts,
     requests: requests::Requests,
     /// Bounded by the partitions of this node.
     marks: Mutex<BTreeMap<PartitionId, Mark>>,
@@ -58,17 +58,17 @@ pub(super) struct Auditor {
 
 /// Counters for `/metrics`.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) bytes: Count,
-    pub(super) passes: Count,
-    pub(super) partitions: Count,
-    pub(super) incomplete: Count,
-    pub(super) diverged: Count,
+pub(crate) struct Counts {
+    pub(crate) bytes: Count,
+    pub(crate) passes: Count,
+    pub(crate) partitions: Count,
+    pub(crate) incomplete: Count,
+    pub(crate) diverged: Count,
 }
 
 /// What an audit found wrong with a replica on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(crate) enum Mark {
     /// The replicas differ, without a majority.
     Disputed,
     /// It was told to copy its log again, at this monotonic time.
@@ -76,7 +76,7 @@ pub(super) enum Mark {
 }
 
 impl Auditor {
-    pub(super) fn new(reconciler: Arc<Reconciler>, host: Arc<Handles>) -> Self {
+    pub(crate) fn new(reconciler: Arc<Reconciler>, host: Arc<Handles>) -> Self {
         Self {
             sessions: Arc::new(Sessions::new(
                 Arc::clone(&reconciler.clock),
@@ -92,13 +92,13 @@ impl Auditor {
     }
 
     /// Serves a leader's call.
-    pub(super) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
+    pub(crate) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
         let Addressed(id, call, reply) = call.decode()?;
         Ok(reply.with(&self.call_here(id, call).await))
     }
 
     /// The marks that still apply. Takes no partition's lock.
-    pub(super) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
+    pub(crate) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
         let image = self.host.metadata.image();
         let now_ms = self.reconciler.clock.monotonic_ms();
         let mut current = Vec::new();

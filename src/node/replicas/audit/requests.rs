@@ -8,8 +8,8 @@ use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::PartitionIndex;
-use purlin_broker::tiering::{self, Tiering};
 use purlin_metadata::Image;
+use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -140,7 +140,7 @@ async fn with_tier(
         Pace::Limited(rate) => Some(Duration::from_millis(bytes * 1_000 / rate.max(1))),
         Pace::Unlimited => Some(Duration::ZERO),
     };
-    let (tier, cause) = tiering::verify(&tiering, partition_id, check, &pause).await.unzip();
+    let (tier, cause) = purlin_tiering::verify(&tiering, partition_id, check, &pause).await.unzip();
     let detail = outcome
         .detail
         .into_iter()

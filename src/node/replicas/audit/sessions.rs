@@ -211,7 +211,7 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cleaner::COMPACTION_PAUSE_MS_MAX;
+    use crate::background::cleaner::COMPACTION_PAUSE_MS_MAX;
     use purlin_base::env::clock::ManualClock;
     use purlin_base::types::{LeaderEpoch, PartitionIndex, TopicId};
 

@@ -1,7 +1,7 @@
 //! Partition directories: whose they are, and setting them aside or removing them.
 
-use super::super::data_dir::rename_aside;
 use super::{Fetchers, Reconciler};
+use crate::data_dir::rename_aside;
 use purlin_base::env::chores::Chores;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::sync::Mutex;

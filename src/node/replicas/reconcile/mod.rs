@@ -24,12 +24,12 @@ mod reload;
 mod remembered;
 #[cfg(test)]
 mod tests;
-pub(super) mod throttles;
+pub(crate) mod throttles;
 mod watermarks;
 
-pub(super) use directories::removal;
-pub(super) use fetchers::Fetchers;
-pub(super) use watermarks::WatermarkFile;
+pub(crate) use directories::removal;
+pub(crate) use fetchers::Fetchers;
+pub(crate) use watermarks::WatermarkFile;
 
 use super::controller_requests::ControllerRequests;
 use checked::Known;
@@ -54,28 +54,28 @@ use std::sync::{Arc, PoisonError, TryLockError};
 
 /// What the reconciler works with.
 #[derive(Debug)]
-pub(super) struct Reconciler<F = Manager> {
-    pub(super) core: Arc<Core>,
+pub(crate) struct Reconciler<F = Manager> {
+    pub(crate) core: Arc<Core>,
     /// This start of the process.
-    pub(super) incarnation: IncarnationId,
-    pub(super) logs_dir: PathBuf,
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) flusher: Flusher,
-    pub(super) shared: Arc<Shared>,
-    pub(super) notices: Arc<dyn Notices>,
+    pub(crate) incarnation: IncarnationId,
+    pub(crate) logs_dir: PathBuf,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) flusher: Flusher,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) notices: Arc<dyn Notices>,
     /// Where directories of deleted partitions go.
-    pub(super) removal: directories::Removal,
+    pub(crate) removal: directories::Removal,
     /// Where replicas that cannot be opened are reported.
-    pub(super) controller_requests: Arc<ControllerRequests>,
+    pub(crate) controller_requests: Arc<ControllerRequests>,
     /// Who copies from the leaders.
-    pub(super) fetchers: Arc<F>,
+    pub(crate) fetchers: Arc<F>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
-    pub(super) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
-    pub(super) checkpoints: Checkpoints,
-    pub(super) departures: Mutex<Departures>,
+    pub(crate) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) departures: Mutex<Departures>,
     /// Held by whoever opens or deletes, so that no directory is opened twice.
     /// Its poison rules out a clean stop, because a change may be half done.
-    pub(super) turn: std::sync::Mutex<Deferred>,
+    pub(crate) turn: std::sync::Mutex<Deferred>,
 }
 
 impl<F> Deref for Reconciler<F> {
@@ -88,7 +88,7 @@ impl<F> Deref for Reconciler<F> {
 
 /// Work that waits for current metadata.
 #[derive(Debug, Default)]
-pub(super) struct Deferred {
+pub(crate) struct Deferred {
     /// The stored partitions are not open yet; whether the previous run stopped cleanly.
     start: Option<bool>,
     /// Changes were skipped.
@@ -100,7 +100,7 @@ pub(super) struct Deferred {
 impl<F: Fetchers> Reconciler<F> {
     /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
     /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
-    pub(super) fn open_all(&self, image: &Image, clean_shutdown: bool) {
+    pub(crate) fn open_all(&self, image: &Image, clean_shutdown: bool) {
         let mut deferred = self.take_turn();
         if self.is_current(image) {
             self.open_stored(image, clean_shutdown);
@@ -112,7 +112,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
     /// them already. They stay idle, and are kept if current metadata confirms them.
-    pub(super) fn open_for_reading(&self, image: &Image) {
+    pub(crate) fn open_for_reading(&self, image: &Image) {
         let deferred = self.take_turn();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
             self.open_unconfirmed(image, clean_shutdown);
@@ -122,7 +122,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
     /// all, that depends on the previous run. `None` while logs are being opened; once it is known,
     /// no more are opened.
-    pub(super) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
+    pub(crate) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
         // Whoever opened the logs goes on to write their checkpoints.
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
@@ -143,7 +143,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Takes one image with what changed in it.
-    pub(super) fn apply(&self, image: &Image, delta: &Delta) {
+    pub(crate) fn apply(&self, image: &Image, delta: &Delta) {
         let mut deferred = self.take_turn();
         if !self.is_current(image) || deferred.is_stopping {
             deferred.changes = true;
@@ -223,18 +223,18 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// As [`Self::failed_count`], without those whose first attempt is still running.
-    pub(super) fn open_failures(&self) -> usize {
+    pub(crate) fn open_failures(&self) -> usize {
         self.failed().values().filter(|one| one.has_failed).count()
     }
 
     /// The names of the partitions that [`Self::open_failures`] counts.
-    pub(super) fn unopened(&self) -> Vec<String> {
+    pub(crate) fn unopened(&self) -> Vec<String> {
         let failed = self.failed();
         failed.values().filter(|one| one.has_failed).map(|one| one.name.to_string()).collect()
     }
 
     /// How many partitions did not open.
-    pub(super) fn failed_count(&self) -> usize {
+    pub(crate) fn failed_count(&self) -> usize {
         self.failed().len()
     }
 

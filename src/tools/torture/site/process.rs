@@ -4,7 +4,7 @@ use super::{Error, Links, Plan};
 use crate::check::NOT_READY;
 use crate::network::{self, Network};
 use crate::note::{Note, State};
-use crate::workload::recorder::Recorder;
+use crate::recorder::Recorder;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;

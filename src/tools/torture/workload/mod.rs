@@ -43,7 +43,6 @@ pub(super) mod pairs;
 mod pipelined;
 mod probe;
 mod queue;
-pub(super) mod recorder;
 pub(super) mod share;
 pub(super) mod state;
 pub(super) mod tier;
@@ -58,6 +57,7 @@ pub(super) use probe::{probe, unwritable};
 
 use super::check::routine::{Event, ROUTINE};
 use super::history::{Key, Process, Value};
+use crate::recorder::Recorder;
 use purlin_base::env::rng::{self, Seeded};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -69,7 +69,6 @@ use purlin_client_core::admin::NewTopic;
 use purlin_client_core::{
     Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security,
 };
-use recorder::Recorder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

@@ -17,7 +17,6 @@ use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::types::NodeId;
 use purlin_base::types::invariant::Invariant;
 use purlin_base::types::tier::Resolution;
-use purlin_broker::tiering;
 use purlin_bucket::Version;
 use purlin_metadata::state::State;
 use purlin_replication::partition::Acks;
@@ -54,7 +53,9 @@ async fn resolve(world: Rc<World>, choice: Resolution) {
             Route::Node(NodeId(1 + world.below(3) as i32)),
             format!("{choice:?}"),
             async move |server: Server| {
-                outcome.set(Some(tiering::resolve(&server.tiering, choice, false).await.is_ok()));
+                outcome.set(Some(
+                    purlin_tiering::resolve(&server.tiering, choice, false).await.is_ok(),
+                ));
             },
         );
         world.sleep(2_000).await;

@@ -6,8 +6,8 @@
 use super::vote_move::Objection;
 use super::{View, cluster_view};
 use crate::Error;
+use crate::controller::proposer::Proposer;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX};
-use crate::proposer::Proposer;
 use crate::raft::{Voter, node_id, raft_id};
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome};
 use purlin_base::env::sync::Mutex;

@@ -6,8 +6,8 @@
 use super::succession::{Succession, Wanted};
 use super::{Change, View, carry_out, swapped};
 use crate::Error;
+use crate::controller::proposer::Proposer;
 use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
-use crate::proposer::Proposer;
 use crate::raft::{node_id, raft_id};
 use purlin_admin_api::quorum::{MoveOutcome, VoteMove};
 use purlin_base::types::mutant::Mutant;

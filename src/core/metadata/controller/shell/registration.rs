@@ -2,9 +2,9 @@
 
 use super::{Done, Registered, Reply, Work};
 use crate::Error;
+use crate::controller::proposer::Proposer;
 use crate::limits::CONTROLLER_QUEUE_MAX;
 use crate::ownership::{Decision, Holder, Presence, Probe, Process};
-use crate::proposer::Proposer;
 use crate::state::{Broker, Command, Refusal, RefusalKind, RegisterBroker, Response};
 use purlin_base::types::NodeId;
 use purlin_rpc::Alive;

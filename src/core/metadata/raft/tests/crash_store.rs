@@ -3,9 +3,9 @@
 //! The model holds what was answered, and what the operation that was cut off could have done. What
 //! is found after the next boot must lie between the two, entry by entry.
 
-use super::super::types::{Entry, LogId, Membership, SnapshotMeta, Vote};
 use super::super::{DiskFullRetry, LogStore, Snapshots, make_dir};
 use super::*;
+use crate::messages::types::{Entry, LogId, Membership, SnapshotMeta, Vote};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, RaftLogReader as _};
 use purlin_base::env::disk_memory::MemoryDisk;
@@ -51,7 +51,7 @@ fn random_op(dice: &mut Dice) -> Op {
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
-    super::super::types::log_id(term, 1, index)
+    crate::messages::types::log_id(term, 1, index)
 }
 
 impl Model {

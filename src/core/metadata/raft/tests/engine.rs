@@ -1,11 +1,11 @@
 //! What the group needs from openraft, and does not get from its defaults.
 
-use super::super::calls::{AppendRequest, AppendResponse, VoteRequest, VoteResponse};
-use super::super::types::{Vote, log_id, raft_id};
 use super::members::purge_the_log;
 use super::mesh::{Group, wait};
 use super::*;
 use crate::limits::RAFT_SNAPSHOT_PIECE_BYTES;
+use crate::messages::consensus::{AppendRequest, AppendResponse, VoteRequest, VoteResponse};
+use crate::messages::types::{Vote, log_id, raft_id};
 use crate::state::{Command, UnregisterBroker};
 use crate::{RaftCall, wire};
 use purlin_security::access::{Change, ScramCredential, ScramMechanism};

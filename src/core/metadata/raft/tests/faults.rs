@@ -1,13 +1,13 @@
 //! One voter of three is rolled back, corrupt, slow, hung or full.
 
-use super::super::calls::VoteRequest;
 use super::super::inspect::Inspection;
 use super::super::segments;
-use super::super::types::{LogId, Vote};
 use super::members::{propose_on, purge_the_log, register};
 use super::mesh::{DIR, Group, wait};
 use super::slow_disk::HUNG;
 use super::*;
+use crate::messages::consensus::VoteRequest;
+use crate::messages::types::{LogId, Vote};
 use crate::raft::vote_check::RANDOM_TERMS_MAX;
 use crate::raft::voter::RESTART_LEASES;
 use crate::state::{Command, UnregisterBroker};

@@ -5,11 +5,11 @@ use super::super::super::{
     Admission, ControllerOptions, Error, Handle, MetadataOptions, NoPeers, RaftTiming,
     SnapshotOptions, StartAs, start,
 };
-use super::super::calls::AppendRequest;
 use super::super::store::Owner;
 use super::slow_disk::{Delay, SlowDisk};
 use super::{CLUSTER, Dice};
 use crate::controller::ControlCall;
+use crate::messages::consensus::AppendRequest;
 use crate::state::{Command, features};
 use crate::wire;
 use futures::future::BoxFuture;

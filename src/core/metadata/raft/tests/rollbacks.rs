@@ -1,9 +1,9 @@
 //! Rollbacks that the model has traces for, on openraft and the real shells.
 
-use super::super::types::Vote;
 use super::faults::grant_vote;
 use super::members::{purge_the_log, register};
 use super::mesh::{Group, wait};
+use crate::messages::types::Vote;
 use crate::state::{AllocateProducerIds, Command, UnregisterBroker};
 use purlin_base::types::NodeId;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! openraft's own suite, on a disk in memory and on a real one.
 
-use super::super::types::TypeConfig;
 use super::super::{LogStore, Machine, open};
 use super::*;
+use crate::messages::types::TypeConfig;
 use crate::publisher::Publisher;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -1,12 +1,12 @@
 //! A segment file whose last bytes may still be in memory.
 
 use super::Stage;
+use crate::directory::wal::buffer::misalignment;
 use crate::error::{Unwritten, is_descriptor_shortage, is_full};
-use crate::group::Group;
+use crate::file::group::Group;
 use crate::limits::wal::{
     DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
 };
-use crate::wal::buffer::misalignment;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, FileIdentity};
 use purlin_base::env::spawn;

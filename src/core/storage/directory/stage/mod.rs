@@ -15,7 +15,7 @@
 
 mod file;
 
-pub(super) use file::{Push, StagedFile};
+pub(crate) use file::{Push, StagedFile};
 
 use crate::limits::wal::STAGE_WRITE_BYTES_MAX;
 use purlin_base::env::buffers::Buffers;
@@ -35,7 +35,7 @@ const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 
 /// What the staged files of one data directory share: a memory budget, and a background writer.
 #[derive(Debug)]
-pub(super) struct Stage {
+pub(crate) struct Stage {
     bytes: AtomicU64,
     bytes_max: u64,
     is_threaded: bool,
@@ -55,7 +55,7 @@ struct Backlog {
 
 impl Stage {
     /// Without a thread, only syncs and a spent budget cause writes.
-    pub(super) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
+    pub(crate) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
         let allows = |is_follower| AtomicBool::new(DirectWrites::default().includes(is_follower));
         Arc::new(Self {
             bytes: AtomicU64::new(0),
@@ -68,22 +68,22 @@ impl Stage {
         })
     }
 
-    pub(super) fn set_direct_writes(&self, writes: DirectWrites) {
+    pub(crate) fn set_direct_writes(&self, writes: DirectWrites) {
         for (allows, is_follower) in self.allows_direct.iter().zip([false, true]) {
             allows.store(writes.includes(is_follower), Ordering::Relaxed);
         }
     }
 
-    pub(super) fn allows_direct(&self, is_follower: bool) -> bool {
+    pub(crate) fn allows_direct(&self, is_follower: bool) -> bool {
         self.allows_direct[usize::from(is_follower)].load(Ordering::Relaxed)
     }
 
-    pub(super) fn allows_any_direct(&self) -> bool {
+    pub(crate) fn allows_any_direct(&self) -> bool {
         self.allows_direct(false) || self.allows_direct(true)
     }
 
     /// The queued bytes of all files.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 

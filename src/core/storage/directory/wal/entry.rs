@@ -10,7 +10,7 @@
 //! reused file can therefore pass for an entry.
 
 use super::member::Member;
-use crate::tail::Batches;
+use crate::state::tail::Batches;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::rng;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};

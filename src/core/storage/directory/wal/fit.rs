@@ -4,11 +4,11 @@
 //! describe batches that were truncated or compacted, and others may lie in their place.
 
 use super::scan::Stored;
-use crate::durable::Durable;
-use crate::files::{FileKind, path_of};
-use crate::index::{Entry as _, PositionEntry, last_where};
-use crate::scan::{Scanner, Step};
-use crate::walk::{End, Extent, Jumps, Walker};
+use crate::batch::scan::{Scanner, Step};
+use crate::directory::walk::{End, Extent, Jumps, Walker};
+use crate::durability::offsets::Durable;
+use crate::file::access::{FileKind, path_of};
+use crate::file::index::{Entry as _, PositionEntry, last_where};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::limits::STORED_BATCH_BYTES_MAX;
 use purlin_base::protocol::records::BatchHeader;

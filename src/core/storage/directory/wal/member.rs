@@ -2,9 +2,9 @@
 
 use super::Wal;
 use super::entry::{Entry, EntryLocation};
+use crate::durability::barrier::Seat;
 use crate::error::{Error, is_postponed};
-use crate::streams::barrier::Seat;
-use crate::tail::Batches;
+use crate::state::tail::Batches;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;

@@ -16,7 +16,7 @@
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! syncs or `Wal::writer`.
 
-pub(super) mod buffer;
+pub(crate) mod buffer;
 mod entry;
 mod fit;
 mod member;
@@ -26,14 +26,14 @@ mod replay;
 mod scan;
 mod writer;
 
-pub(super) use entry::{Entry, EntryLocation};
-pub(super) use member::Member;
-pub(super) use overlay::{Overlay, overlaid};
-pub(super) use scan::{Contents, Described, describe, is_file};
+pub(crate) use entry::{Entry, EntryLocation};
+pub(crate) use member::Member;
+pub(crate) use overlay::{Overlay, overlaid};
+pub(crate) use scan::{Contents, Described, describe, is_file};
 
-use super::error::Error;
 use super::shared::Shared;
 use super::stage::Stage;
+use crate::error::Error;
 use crate::limits::wal as limits;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -117,15 +117,15 @@ pub struct WalStats {
 
 /// The write-ahead log of one data directory.
 #[derive(Debug)]
-pub(super) struct Wal {
+pub(crate) struct Wal {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     data_dir: PathBuf,
     dir: PathBuf,
     logs_dir: PathBuf,
     shared: Weak<Shared>,
-    pub(super) bounds: WalBounds,
-    pub(super) stage: Arc<Stage>,
+    pub(crate) bounds: WalBounds,
+    pub(crate) stage: Arc<Stage>,
     writer: Mutex<writer::Writer>,
     reclaim: Mutex<reclaim::History>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
@@ -143,7 +143,7 @@ pub(super) struct Wal {
 
 impl Wal {
     /// Creates the write-ahead log's state, without touching a file.
-    pub(super) fn new(
+    pub(crate) fn new(
         shared: &Arc<Shared>,
         (disk, clock): (Arc<dyn Disk>, Arc<dyn Clock>),
         (data_dir, logs_dir): (&Path, &Path),
@@ -171,7 +171,7 @@ impl Wal {
         })
     }
 
-    pub(super) fn stats(&self) -> WalStats {
+    pub(crate) fn stats(&self) -> WalStats {
         let bytes = &self.bytes;
         let rejections = &self.rejections;
         WalStats {
@@ -181,12 +181,12 @@ impl Wal {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
     /// Whether segments are being synced in the background, which is the entries' second write.
-    pub(super) fn is_reclaiming(&self) -> bool {
+    pub(crate) fn is_reclaiming(&self) -> bool {
         self.is_reclaiming.load(Ordering::Relaxed)
     }
 
@@ -196,7 +196,7 @@ impl Wal {
 
     /// Prepares the directory `name` for being opened or created: its segments hold all its
     /// entries, and none of them is replayed later.
-    pub(super) fn prepare_open(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn prepare_open(&self, name: &str) -> Result<(), Error> {
         self.replay_log(name)?;
         let previous = self.writer.lock().member(name);
         let dir = self.logs_dir.join(name);

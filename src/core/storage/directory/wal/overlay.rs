@@ -1,9 +1,9 @@
 //! A segment as it will be after replay, for tools that must not change a file.
 
 use super::scan::{Stored, Stream};
-use crate::durable::Durable;
+use crate::durability::offsets::Durable;
 use crate::error::Error;
-use crate::read_only::View;
+use crate::file::read_only::View;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use super::buffer::Buffer;
 use super::member::Member;
 use super::writer::File;
 use crate::error::{Error, is_descriptor_shortage};
-use crate::files::unless_missing;
+use crate::file::access::unless_missing;
 use crate::limits::wal::WAL_THREADS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;

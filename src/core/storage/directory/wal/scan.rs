@@ -1,11 +1,11 @@
 //! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
+use crate::batch::scan::Scanner;
 use crate::error::Error;
+use crate::file::unreadable::BadBlocks;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::limits::wal::{WAL_BLOCK_BYTES, WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
-use crate::scan::Scanner;
-use crate::unreadable::BadBlocks;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, TopicId, TopicPartition};

@@ -5,7 +5,7 @@ use super::buffer::{Buffer, misalignment};
 use super::entry::{Entry, EntryLocation, FileId, Header};
 use super::member::Member;
 use crate::error::{is_descriptor_shortage, is_full};
-use crate::group::Group;
+use crate::file::group::Group;
 use crate::limits::wal::DIRECT_ALIGNMENT_BYTES;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, OpenMode};

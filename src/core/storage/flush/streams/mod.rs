@@ -7,7 +7,6 @@
 //!
 //! Both routes are durable, so a wrong guess only costs time.
 
-pub(super) mod barrier;
 mod gathering;
 mod policy;
 #[cfg(test)]
@@ -15,5 +14,5 @@ mod policy_tests;
 mod queue;
 mod waiters;
 
-pub(super) use policy::Logged;
-pub(super) use queue::{Next, StreamQueue, Turn};
+pub(crate) use policy::Logged;
+pub(crate) use queue::{Next, StreamQueue, Turn};

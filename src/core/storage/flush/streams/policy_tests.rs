@@ -1,7 +1,7 @@
 //! The policy in front of a simulated device. Times are seconds, and rates bytes per second.
 
 use super::policy::{Logged, StreamPolicy};
-use crate::wal::WAL_FILE_BYTES;
+use crate::directory::wal::WAL_FILE_BYTES;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy)]

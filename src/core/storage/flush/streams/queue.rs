@@ -1,9 +1,9 @@
 //! The flusher's queue for streams. It tells the threads that serve it what to do next.
 
-use super::barrier::Seat;
 use super::gathering::Gathering;
 use super::policy::{Logged, StreamPolicy};
 use super::waiters::Waiters;
+use crate::durability::barrier::Seat;
 use crate::limits::wal::STREAMS_MAX;
 use std::collections::VecDeque;
 use std::task::Waker;

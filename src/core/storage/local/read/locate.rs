@@ -6,10 +6,10 @@
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
 use super::{ReadPlan, Source, View, Window};
-use crate::files::FileKind;
-use crate::index::{PositionEntry, last_within};
-use crate::read_only::{self, ReadOnly};
-use crate::segment_files::SegmentFiles;
+use crate::directory::segment_files::SegmentFiles;
+use crate::file::access::FileKind;
+use crate::file::index::{PositionEntry, last_within};
+use crate::file::read_only::{self, ReadOnly};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::records::BatchHeader;

@@ -17,11 +17,11 @@
 use super::locate::{Cursors, Located};
 use super::outgoing::{Outgoing, Part};
 use super::{ReadPlan, Source};
-use crate::epochs::epoch_of;
-use crate::files::FileKind;
-use crate::moves::MoveWatch;
-use crate::page_window::{Access, Readers};
-use crate::segment_files::SegmentFiles;
+use crate::directory::segment_files::SegmentFiles;
+use crate::file::access::FileKind;
+use crate::state::epochs::epoch_of;
+use crate::state::moves::MoveWatch;
+use crate::state::page_window::{Access, Readers};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use purlin_base::env::buffers::Buffers;

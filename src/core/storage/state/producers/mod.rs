@@ -18,13 +18,13 @@ mod snapshot;
 mod stored;
 mod table;
 
-pub(super) use key_index::KeyIndex;
+pub(crate) use key_index::KeyIndex;
 pub use keys::{KeyError, Keys};
-pub(super) use snapshot::{decode, encode};
-pub(super) use stored::Stored;
+pub(crate) use snapshot::{decode, encode};
+pub(crate) use stored::Stored;
 
-use super::config::{ActiveProducer, Origin};
-use super::error::AppendError;
+use crate::config::{ActiveProducer, Origin};
+use crate::error::AppendError;
 use crate::limits;
 use purlin_base::protocol::records::{BatchHeader, ControlKind, ControlRecord};
 use purlin_base::types::mutant::Mutant;
@@ -39,29 +39,29 @@ const COMPLETED_TRANSACTIONS_MAX: usize = 10_000;
 
 /// One batch of a producer, as its retry would be recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub(super) first_sequence: Sequence,
-    pub(super) last_sequence: Sequence,
-    pub(super) first_offset: Offset,
-    pub(super) last_offset: Offset,
-    pub(super) timestamp: TimestampMs,
+pub(crate) struct Seen {
+    pub(crate) first_sequence: Sequence,
+    pub(crate) last_sequence: Sequence,
+    pub(crate) first_offset: Offset,
+    pub(crate) last_offset: Offset,
+    pub(crate) timestamp: TimestampMs,
 }
 
 /// One producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Producer {
-    pub(super) epoch: ProducerEpoch,
-    pub(super) coordinator_epoch: i32,
+pub(crate) struct Producer {
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) coordinator_epoch: i32,
     /// The timestamp of the producer's last batch or marker.
-    pub(super) timestamp: TimestampMs,
-    pub(super) transaction_start: Option<Offset>,
+    pub(crate) timestamp: TimestampMs,
+    pub(crate) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
-    pub(super) batches: VecDeque<Seen>,
+    pub(crate) batches: VecDeque<Seen>,
     /// This log has seen the epoch begin, so its first sequence is 0. Files do not record this.
     saw_epoch_begin: bool,
     /// What lies below was aborted: never answer a retry with it. `NONE` if only a snapshot knows
     /// of the last marker, since that does not record its kind.
-    pub(super) aborted_upto: Offset,
+    pub(crate) aborted_upto: Offset,
     /// When it was last heard, by our clock.
     heard: TimestampMs,
     /// When this replica first saw the open transaction, by our clock.
@@ -135,21 +135,21 @@ impl Producer {
 
 /// A transaction that a marker ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Completed {
-    pub(super) producer_id: ProducerId,
-    pub(super) first_offset: Offset,
+pub(crate) struct Completed {
+    pub(crate) producer_id: ProducerId,
+    pub(crate) first_offset: Offset,
     /// The offset of the marker.
-    pub(super) last_offset: Offset,
-    pub(super) aborted: bool,
+    pub(crate) last_offset: Offset,
+    pub(crate) aborted: bool,
     /// The last stable offset once the marker is committed.
-    pub(super) last_stable_offset: Offset,
+    pub(crate) last_stable_offset: Offset,
 }
 
 /// All producers of one log.
 #[derive(Debug, Clone, Default)]
 pub struct Producers {
     by_id: table::Table,
-    pub(super) keys: Keys,
+    pub(crate) keys: Keys,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
     /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
@@ -162,14 +162,14 @@ pub struct Producers {
     /// The lowest sequence that each new producer has sent for verification, with its epoch.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// The log has markers of producers that have expired. Stored as a row without a producer id.
-    pub(super) had_markers: bool,
+    pub(crate) had_markers: bool,
     /// The offset after the last marker that was appended or replayed.
     marker_end: Option<Offset>,
 }
 
 impl Producers {
     /// Whether the batch may be appended. `Ok` has the earlier batch that it repeats, if it does.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         header: &BatchHeader,
         marker: Option<ControlRecord>,
@@ -227,7 +227,7 @@ impl Producers {
     }
 
     /// Takes note of an appended batch. Gives the transaction that it ended, if it is a marker.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,
         marker: Option<(ControlRecord, TimestampMs)>,
@@ -297,12 +297,12 @@ impl Producers {
     }
 
     /// The open transactions that begin in `range`.
-    pub(super) fn open_within(&self, range: std::ops::Range<Offset>) -> Vec<(Offset, ProducerId)> {
+    pub(crate) fn open_within(&self, range: std::ops::Range<Offset>) -> Vec<(Offset, ProducerId)> {
         self.open.range(range).map(|(start, id)| (*start, *id)).collect()
     }
 
     /// Lets the open transaction of `id` begin at `start`, or closes it.
-    pub(super) fn move_transaction(&mut self, id: ProducerId, start: Option<Offset>) {
+    pub(crate) fn move_transaction(&mut self, id: ProducerId, start: Option<Offset>) {
         let Some(producer) = self.by_id.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut producer.transaction_start, start) {
             self.open.remove(&before);
@@ -312,7 +312,7 @@ impl Producers {
 
     /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
     /// transaction than the one that seems open.
-    pub(super) fn note_hole(&mut self, end: Offset) {
+    pub(crate) fn note_hole(&mut self, end: Offset) {
         self.skipped_upto = Some(end);
         if let Some((open, _)) = self.open.first_key_value() {
             self.undecided = Some((self.undecided.map_or(*open, |(first, _)| first), end));
@@ -320,12 +320,12 @@ impl Producers {
     }
 
     /// Whether the outcome of a transaction is unknown until a corrupt range is repaired.
-    pub(super) fn is_undecided(&self) -> bool {
+    pub(crate) fn is_undecided(&self) -> bool {
         self.undecided.is_some()
     }
 
     /// Notes that the records below `start` are deleted.
-    pub(super) fn note_start(&mut self, start: Offset) {
+    pub(crate) fn note_start(&mut self, start: Offset) {
         self.undecided.take_if(|(_, end)| *end <= start);
         // No repair will show which producers wrote in that range, so their sequences are unknown, and
         // so is whether their transactions ended there.
@@ -356,7 +356,7 @@ impl Producers {
 
     /// Puts an older batch in front of a producer's window, of which a snapshot keeps only one.
     /// Batches must come newest first. Returns false when the window takes no more.
-    pub(super) fn recall(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
+    pub(crate) fn recall(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else {
             return false;
         };
@@ -374,7 +374,7 @@ impl Producers {
 
     /// Forgets producers that were not heard for `expiration_ms` and have no open transaction, and
     /// ended transactions that the high watermark has passed.
-    pub(super) fn expire(&mut self, now: TimestampMs, expiration_ms: i64, high_watermark: Offset) {
+    pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64, high_watermark: Offset) {
         self.by_id.retain(|producer| {
             producer.transaction_start.is_some() || now.since(producer.heard).0 < expiration_ms
         });
@@ -382,7 +382,7 @@ impl Producers {
     }
 
     /// Up to where every transaction has ended and its marker is committed.
-    pub(super) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+    pub(crate) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         if Mutant::OpenTransactionsStable.is_active() {
             return high_watermark;
         }
@@ -392,7 +392,7 @@ impl Producers {
         open.into_iter().chain(ended).chain(undecided).fold(high_watermark, Offset::min)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }
 
@@ -407,17 +407,17 @@ impl Producers {
     }
 
     /// Whether the batch is from a new producer, and `count_max` are known already.
-    pub(super) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
+    pub(crate) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
         self.len() >= count_max
             && header.has_producer()
             && !self.by_id.contains_key(&header.producer_id)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    pub(super) fn active(&self) -> Vec<ActiveProducer> {
+    pub(crate) fn active(&self) -> Vec<ActiveProducer> {
         self.by_id
             .iter()
             .map(|(id, producer)| ActiveProducer {
@@ -431,15 +431,15 @@ impl Producers {
             .collect()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         self.by_id.iter()
     }
 
-    pub(super) fn iter_with_keys(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
+    pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         self.iter().chain(self.keys.as_producers().map(|(id, key)| (id, Cow::Owned(key))))
     }
 
-    pub(super) fn shows_markers(&self) -> bool {
+    pub(crate) fn shows_markers(&self) -> bool {
         self.by_id.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
     }
 
@@ -476,7 +476,7 @@ impl Producers {
         }
     }
 
-    pub(super) fn has_markers(&self) -> bool {
+    pub(crate) fn has_markers(&self) -> bool {
         self.had_markers || self.shows_markers()
     }
 }

@@ -3,7 +3,7 @@
 
 use super::super::compacting::{in_transaction, marker};
 use super::*;
-use crate::streams::barrier::Seat;
+use crate::durability::barrier::Seat;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::ControlKind;
 

@@ -40,7 +40,7 @@ struct Entry {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
     is_stale: bool,
-    #[serde(default, skip_serializing_if = "Doubts::is_blank")]
+    #[serde(default, skip_serializing_if = "UnverifiedPartitions::is_blank")]
     doubts: UnverifiedPartitions,
     /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,7 @@
 //! The requests of a transactional producer to its coordinators.
 
 use super::{GroupOffsets, TransactionOptions, TransactionVersion};
-use crate::group::coordinator::Coordinator;
+use crate::coordinator::Coordinator;
 use crate::producer::accumulator::Identity;
 use crate::{Cluster, Error, requests};
 use purlin_base::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;

@@ -17,7 +17,7 @@ use purlin_base::protocol::messages::streams_group_heartbeat::StreamsGroupHeartb
 use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
 use purlin_base::protocol::{ErrorCode, Request, Str, Writer};
 use purlin_client_core::admin::{Admin, GroupInfo};
-use purlin_client_core::group::coordinator::Coordinator;
+use purlin_client_core::coordinator::Coordinator;
 use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -1,10 +1,10 @@
 //! What a node of the model stores: a vote, a log, and the marks beside them.
 
-use crate::raft::calls::History;
+use crate::messages::consensus::History;
+use crate::messages::types::{LogId, Vote, node_id};
 use crate::raft::clean_stop::CleanStop;
 use crate::raft::divergence::Starts;
 use crate::raft::rules::{self, Seat, Voters};
-use crate::raft::types::{LogId, Vote, node_id};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -3,9 +3,9 @@
 use super::checker::{Invariant, Rare};
 use super::disk::{Brokers, Entry, Fact, Members, Set, last_members};
 use super::world::{Node, Role, World};
+use crate::messages::types::{LogId, Vote};
 use crate::raft::divergence::Starts;
 use crate::raft::rules::Intake;
-use crate::raft::types::{LogId, Vote};
 use crate::raft::{progress, vote_check};
 
 /// What becomes of one append.

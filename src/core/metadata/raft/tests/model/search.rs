@@ -8,7 +8,7 @@ use super::action::{Action, Kind};
 use super::checker::{Rare, Violation, holds};
 use super::disk::last_members;
 use super::world::{Role, Shape, World};
-use crate::raft::types::Vote;
+use crate::messages::types::Vote;
 use stateright::{Checker as _, Model, Property};
 use std::collections::BTreeMap;
 

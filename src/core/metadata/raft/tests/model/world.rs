@@ -2,11 +2,11 @@
 
 use super::checker::{InvariantChecker, Rare};
 use super::disk::{Disk, Entry, Fact, Members, SLOTS, Set, broker_epoch};
+use crate::messages::types::{LogId, Vote, node_id};
 use crate::raft::clean_stop::CleanStop;
 use crate::raft::divergence::{self, LocalView};
 use crate::raft::progress::Progress;
 use crate::raft::rules::{self, Trust, TrustStatus};
-use crate::raft::types::{LogId, Vote, node_id};
 use crate::raft::vote_check::Audience;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{BrokerEpoch, TimestampMs};

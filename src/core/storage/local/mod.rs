@@ -1,0 +1,18 @@
+//! The log of one replica, like Kafka's `UnifiedLog`, with one module for each operation.
+//!
+//! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so slow
+//! work is returned as a plan or a job that runs without it.
+
+pub(crate) mod ahead;
+pub(crate) mod append;
+pub(crate) mod flushing;
+pub(crate) mod lifecycle;
+pub(crate) mod log;
+pub(crate) mod lookup;
+pub(crate) mod read;
+pub(crate) mod rebuild;
+pub(crate) mod restore;
+pub(crate) mod resume;
+pub(crate) mod retain;
+pub(crate) mod truncate;
+pub(crate) mod txn_index;

@@ -1,0 +1,12 @@
+//! Opens a log after a clean stop or a crash. Start with `open`.
+//!
+//! Recovery reads and plans before it changes a batch, and records a loss before it removes the bytes.
+
+pub(crate) mod epoch_reader;
+pub(crate) mod hints;
+pub(crate) mod leader_epochs;
+pub(crate) mod old_logs;
+pub(crate) mod open;
+pub(crate) mod plan;
+pub(crate) mod run;
+pub(crate) mod transactions;

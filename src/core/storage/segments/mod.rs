@@ -1,0 +1,11 @@
+//! A log's segments, with their indexes and the record of their corrupt ranges.
+//!
+//! Nothing here changes leader epochs or producer state: the log updates those itself.
+
+pub(crate) mod column;
+pub(crate) mod editor;
+pub(crate) mod ledger;
+pub(crate) mod list;
+pub(crate) mod preallocation;
+pub(crate) mod segment;
+pub(crate) mod tier;

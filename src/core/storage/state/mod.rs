@@ -1,0 +1,14 @@
+//! What a log keeps in memory beside its segments: leader epochs, producers, caches and progress.
+//!
+//! Each part owns its invariant and cannot reach the log, which keeps the parts in step.
+
+pub(crate) mod ages;
+pub(crate) mod checkpoints;
+pub(crate) mod compaction;
+pub(crate) mod epochs;
+pub(crate) mod expiring;
+pub(crate) mod moves;
+pub(crate) mod page_window;
+pub(crate) mod producers;
+pub(crate) mod tail;
+pub(crate) mod unsynced;

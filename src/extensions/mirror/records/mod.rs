@@ -1,0 +1,11 @@
+//! Copies the records of the partitions that this node leads, and compares them with the source's.
+
+pub(crate) mod batches;
+pub(crate) mod compare;
+pub(crate) mod copier;
+pub(crate) mod fetch_session;
+pub(crate) mod fetcher;
+pub(crate) mod follower;
+pub(crate) mod pace;
+pub(crate) mod slot;
+pub(crate) mod verify;
