@@ -94,7 +94,7 @@ impl Leaders {
     ) -> Result<OffsetPoll, String> {
         let requests = self.partitions.iter().map(async |(node, led)| {
             let rows =
-                call(service, *node, |reply| Call::OffsetPoll(point, led.clone(), reply)).await?;
+                call(service, *node, |reply| Call::PollOffsets(point, led.clone(), reply)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))

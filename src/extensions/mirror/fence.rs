@@ -297,9 +297,9 @@ fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
 /// Items of findings.
 #[derive(Default)]
 pub struct Fences {
-    pub(crate) imposed: Vec<String>,
-    pub(crate) returned: Vec<String>,
-    pub(crate) open: Vec<String>,
+    pub imposed: Vec<String>,
+    pub returned: Vec<String>,
+    pub open: Vec<String>,
 }
 
 impl Fences {

@@ -26,7 +26,7 @@ use std::convert::Infallible;
 
 /// A request to a shard of groups.
 #[derive(Debug)]
-pub(super) enum GroupRequest {
+pub enum GroupRequest {
     Plain(Caller, Request, Option<Viewer>),
     /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].
     TxnOffsetCommit {
@@ -48,7 +48,7 @@ pub(super) enum GroupRequest {
 
 /// The response to a [`GroupRequest`].
 #[derive(Debug)]
-pub(super) enum GroupResponse {
+pub enum GroupResponse {
     Plain(Response),
     Share(ShareResponse),
     Streams(Result<StreamsResponse, Refusal>),

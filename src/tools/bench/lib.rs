@@ -17,7 +17,6 @@
 //! Must never: know how a broker works inside.
 
 mod error;
-pub mod limits;
 mod meter;
 mod options;
 mod outcome;

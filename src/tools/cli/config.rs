@@ -1,15 +1,15 @@
 //! `purlin config …`: the settings that a node would start with.
 
-use super::command_config::{JavaArgs, print_java};
-use super::failure::{Failure, warn};
-use super::output::Output;
-use super::text::counted;
 use purlin_metadata::state::configs::ConfigKind;
 use purlin_node::settings;
 use purlin_settings::config::{
     NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
 };
 use purlin_settings::{Unset, broker};
+use purlin_terminal::command_config::{JavaArgs, print_java};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::Output;
+use purlin_terminal::text::counted;
 use serde::Serialize;
 use std::path::PathBuf;
 

@@ -1,11 +1,11 @@
 //! Says what a change puts at risk, and asks before it.
 
-use super::failure::Failure;
-use super::output::printable;
-use super::progress::note;
 use purlin_admin_api::risks::Risk;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
 use purlin_client_core::admin::{Admin, ConfigChange, Resource};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::note;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 const ANSWER_BYTES_MAX: u64 = 256;

@@ -1,7 +1,7 @@
 //! Lists that coordinators put together. A node omits what it does not coordinate, without an error.
 
-use super::failure::Failure;
 use purlin_client_core::Admin;
+use purlin_terminal::failure::Failure;
 
 /// What is listed.
 #[derive(Clone, Copy)]

@@ -1,6 +1,5 @@
 //! Who holds what in a cluster, as plans need it, from what any broker answers.
 
-use super::failure::Failure;
 use super::moves::wait_for_moves;
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
 use purlin_base::ordered::CollectTree as _;
@@ -12,6 +11,7 @@ use purlin_metadata::state::Reassignment;
 use purlin_metadata::state::configs::DRAIN;
 use purlin_metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use purlin_settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
+use purlin_terminal::failure::Failure;
 
 /// Asks for brokers, topics and moves.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {

@@ -1,7 +1,7 @@
 //! Logs on stderr, as text or JSON.
 
-use super::output::EscapedFields;
 use purlin_base::env::loggers;
+use purlin_terminal::output::EscapedFields;
 use std::io::{self, IsTerminal as _, Write as _};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;

@@ -1,14 +1,14 @@
 //! Follows the moves of replicas, and shows how far they are.
 
-use super::failure::Failure;
-use super::progress::{StatusLine, note};
-use super::text::bytes_for_people;
 use futures::future::join_all;
 use purlin_admin_api::span;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{Moving, ReplicaUsage, TopicPartition};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::{StatusLine, note};
+use purlin_terminal::text::bytes_for_people;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};

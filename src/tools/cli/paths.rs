@@ -22,7 +22,7 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     // A path that exists is none: an earlier release may have created it.
     let is_url = |path: &&PathBuf| url_scheme(&path.to_string_lossy()).is_some() && !path.exists();
     if let Some(url) = paths(&matches).into_iter().find(is_url) {
-        let url = super::output::printable(&url.to_string_lossy());
+        let url = purlin_terminal::output::printable(&url.to_string_lossy());
         let message =
             format!("'{url}' is a URL, but a local path is needed; begin such a path with ./\n");
         return Err(Error::raw(ErrorKind::ValueValidation, message));
@@ -30,7 +30,7 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     let is_unexpanded =
         |path: &&PathBuf| is_unexpanded_path(&path.to_string_lossy()) && !path.exists();
     if let Some(path) = paths(&matches).into_iter().find(is_unexpanded) {
-        let path = super::output::printable(&path.to_string_lossy());
+        let path = purlin_terminal::output::printable(&path.to_string_lossy());
         let message = format!("'{path}' does not exist, and {UNEXPANDED_PATH}\n");
         return Err(Error::raw(ErrorKind::ValueValidation, message));
     }

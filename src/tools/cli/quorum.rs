@@ -1,10 +1,6 @@
 //! `purlin quorum`: the members of the metadata quorum, which of them vote, and which one leads.
 
 use super::confirm::{self, Confirm};
-use super::connect::{ClusterArgs, block_on};
-use super::failure::Failure;
-use super::output::table;
-use super::text::counted;
 use purlin_admin_api::health::QuorumView;
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use purlin_admin_api::risks;
@@ -16,6 +12,10 @@ use purlin_client_core::Admin;
 use purlin_client_core::admin::health::is_superseded;
 use purlin_client_core::admin::{ConfigChange, QuorumInfo, Resource};
 use purlin_settings::broker::METADATA_VOTERS_TARGET;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
+use purlin_terminal::text::counted;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

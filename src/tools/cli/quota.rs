@@ -1,11 +1,11 @@
 //! `purlin quota …`.
 
-use super::connect::{ClusterArgs, block_on};
-use super::failure::Failure;
-use super::output::Output;
 use super::user::user_name;
 use purlin_base::ordered::CollectTree as _;
 use purlin_security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::Output;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

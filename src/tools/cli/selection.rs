@@ -1,8 +1,8 @@
 //! Partitions as users name them.
 
-use super::failure::Failure;
 use purlin_base::ordered::SortDyn as _;
 use purlin_client_core::{Admin, Error};
+use purlin_terminal::failure::Failure;
 use std::collections::BTreeMap;
 
 /// A topic, or some of its partitions: `TOPIC` or `TOPIC:0,3`.

@@ -1,9 +1,5 @@
 //! `purlin torture`: Jepsen-style failure tests of this very build, or of a cluster that stands.
 
-use super::connect::block_on;
-use super::failure::Failure;
-use super::interrupt::Interrupts;
-use super::progress::note;
 use super::topic::print_notice;
 use clap::ValueEnum as _;
 use clap::builder::{PossibleValue, PossibleValuesParser};
@@ -11,6 +7,10 @@ use purlin_base::env::shutdown::{self, Trigger};
 use purlin_base::env::{rng, spawn};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::{Address, Security};
+use purlin_terminal::connect::block_on;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::progress::note;
 use purlin_torture::{
     Bounds, CheckResults, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
     Scenario, Target, Who, Workload, check, history, network, page, report,
@@ -129,7 +129,7 @@ pub(super) struct TortureArgs {
     #[command(subcommand)]
     command: Option<TortureCommand>,
     /// Seconds under load and faults
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::units::seconds::<u64>(super::units::ANY))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = purlin_terminal::units::seconds::<u64>(purlin_terminal::units::ANY))]
     time: u64,
     /// How many nodes to start; 3 with `--faults routine`
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9),
@@ -140,7 +140,7 @@ pub(super) struct TortureArgs {
           help_heading = "Cluster")]
     cluster: Option<String>,
     #[command(flatten)]
-    client: super::command_config::CommandConfig,
+    client: purlin_terminal::command_config::CommandConfig,
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
     #[arg(long, conflicts_with = "cluster", help_heading = "Cluster")]
     secure: bool,
@@ -174,11 +174,11 @@ pub(super) struct TortureArgs {
     )]
     chores: Vec<Chore>,
     /// Seconds that `--faults routine` lets a writer wait; a consumer gets 15 more [default: 15]
-    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(1..=3_600),
+    #[arg(long, value_name = "SECONDS", value_parser = purlin_terminal::units::seconds::<u64>(1..=3_600),
           help_heading = "Faults")]
     stall_max: Option<u64>,
     /// Seconds that followers are behind in the `lagging-` chores [default: 20]
-    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(1..=25),
+    #[arg(long, value_name = "SECONDS", value_parser = purlin_terminal::units::seconds::<u64>(1..=25),
           help_heading = "Faults")]
     follower_lag: Option<u64>,
     /// The nodes that faults target [default: each of them]
@@ -197,7 +197,7 @@ pub(super) struct TortureArgs {
     #[arg(long, help_heading = "Cluster")]
     unprivileged: bool,
     /// Approximate duration of a fault, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX),
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = purlin_terminal::units::seconds::<u64>(1..=u64::MAX),
           help_heading = "Faults")]
     interval: u64,
     /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
@@ -361,7 +361,7 @@ fn again(seed: u64) -> String {
     // What `sudo` leaves in the environment.
     let sudo = std::env::var_os("SUDO_COMMAND").map(|_| "sudo".to_owned());
     let mut words: Vec<String> =
-        sudo.into_iter().chain(super::command_config::arguments()).collect();
+        sudo.into_iter().chain(purlin_terminal::command_config::arguments()).collect();
     // The results that one wants to repeat must not make room for those of the repetition.
     if let Some(index) = words.iter().position(|word| word == "--dir") {
         words.drain(index..words.len().min(index + 2));

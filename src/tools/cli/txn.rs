@@ -1,15 +1,16 @@
 //! `purlin txn …`.
 
-use super::connect::{ClusterArgs, block_on};
 use super::coordinated::Listed;
-use super::failure::{Failure, did_you_mean};
-use super::output::{Output, printable, table};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{TransactionFilter, TransactionInfo};
+use purlin_records::spelling::did_you_mean;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Output, printable, table};
 use serde::Serialize;
 use serde_json::json;
 
@@ -46,7 +47,7 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "STATE,…", value_delimiter = ',', value_parser = STATES, ignore_case = true)]
     state: Vec<String>,
     /// Only ids whose latest transaction began more than this long ago
-    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(super::units::ANY))]
+    #[arg(long, value_name = "SECONDS", value_parser = purlin_terminal::units::seconds::<u64>(purlin_terminal::units::ANY))]
     older_than: Option<u64>,
     /// List transactions that are open in a partition but unknown to their coordinator; they block
     /// read_committed consumers until they are aborted

@@ -2,20 +2,21 @@
 
 pub(super) mod groups;
 
-use super::client_file;
 use super::confirm::{self, Confirm};
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, did_you_mean, warn};
-use super::output::printable;
 use purlin_admin_api::risks;
 use purlin_base::encoding;
 use purlin_client_core::Admin;
 use purlin_console::limits::access::PASSWORD_BYTES_MAX;
+use purlin_records::spelling::did_you_mean;
 use purlin_security::access::{
     AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
 };
 use purlin_security::limits::access::SCRAM_ITERATIONS;
 use purlin_security::tls::Secret;
+use purlin_terminal::client_file;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::printable;
 use serde::Serialize;
 use serde_json::json;
 use std::io::{self, Read as _};

@@ -248,16 +248,3 @@ fn rasterise(words: &[&str], folder: &Path) -> Result<(), Failure> {
     };
     Err(Failure::plain(format!("--png: rsvg-convert: {cause}")))
 }
-
-impl From<purlin_bench::Error> for Failure {
-    fn from(error: purlin_bench::Error) -> Self {
-        match error {
-            purlin_bench::Error::Client(error) => error.into(),
-            purlin_bench::Error::NoProcess(_) => Self::Usage(format!("--pid: {error}")),
-            purlin_bench::Error::Machine(error) => error.into(),
-            purlin_bench::Error::NotEvicted(..) | purlin_bench::Error::Interrupted => {
-                Self::plain(error.to_string())
-            }
-        }
-    }
-}

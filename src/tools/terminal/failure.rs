@@ -6,6 +6,7 @@ use purlin_base::types::text::shell_word;
 use purlin_client_core::Error;
 use purlin_client_core::connection::LOGIN;
 use purlin_node::recover::Refused;
+use purlin_records::spelling::did_you_mean;
 use purlin_settings::config;
 use std::io::{self, Write as _};
 
@@ -113,6 +114,28 @@ pub fn warn(text: &str) {
 /// newline cannot pass for another message.
 fn escaped(message: &str) -> String {
     message.split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
+}
+
+impl From<purlin_bench::Error> for Failure {
+    fn from(error: purlin_bench::Error) -> Self {
+        match error {
+            purlin_bench::Error::Client(error) => error.into(),
+            purlin_bench::Error::NoProcess(_) => Self::Usage(format!("--pid: {error}")),
+            purlin_bench::Error::Machine(error) => error.into(),
+            purlin_bench::Error::NotEvicted(..) | purlin_bench::Error::Interrupted => {
+                Self::plain(error.to_string())
+            }
+        }
+    }
+}
+
+impl From<purlin_records::jq::Error> for Failure {
+    fn from(error: purlin_records::jq::Error) -> Self {
+        match error {
+            purlin_records::jq::Error::Invalid(_) => Self::Usage(format!("--filter: {error}")),
+            purlin_records::jq::Error::Process(_) => Self::plain(error.to_string()),
+        }
+    }
 }
 
 impl From<io::Error> for Failure {
@@ -315,6 +338,6 @@ mod tests {
         let Failure::Failed { cause, next } = failure else { panic!("not usage") };
         assert!(cause.ends_with("did you mean 'web-logs'?"), "{cause}");
         assert!(next.is_some_and(|next| next.contains("purlin topic create weblogs")));
-        assert_eq!(nearest("zzz", ["payments"].into_iter()), None);
+        assert_eq!(purlin_records::spelling::nearest("zzz", ["payments"].into_iter()), None);
     }
 }

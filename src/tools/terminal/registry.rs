@@ -53,7 +53,7 @@ impl RegistryFlag {
     }
 
     /// For a command that is connected to the cluster anyway.
-    pub(super) async fn open_beside(
+    pub async fn open_beside(
         &self,
         connect: &Connect,
         cluster: &Arc<Cluster>,

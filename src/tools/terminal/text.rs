@@ -9,7 +9,7 @@ pub fn counted(count: usize, noun: &str) -> String {
 ///
 /// # Errors
 /// Says which escape is not one.
-pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
+pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
@@ -21,7 +21,7 @@ pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The byte of one escape, whose backslash was taken; returns what follows it.
-pub(super) fn unescape_one<'a>(text: &'a str, out: &mut Vec<u8>) -> Result<&'a str, String> {
+pub fn unescape_one<'a>(text: &'a str, out: &mut Vec<u8>) -> Result<&'a str, String> {
     let mut characters = text.chars();
     let byte = match characters.next() {
         Some('n') => b'\n',

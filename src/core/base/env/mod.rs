@@ -29,6 +29,7 @@ pub mod memory;
 pub mod mounts;
 pub mod owner;
 pub mod page_cache;
+pub mod planted_bug;
 pub mod platform;
 pub mod privacy;
 pub mod process;

@@ -9,7 +9,7 @@ mod list;
 
 pub use list::Mutant;
 
-use crate::development::{BUG_VARIABLE, CONFIRMATION, HAS_BUGS};
+use crate::development::HAS_BUGS;
 use std::fmt;
 
 impl fmt::Display for Mutant {
@@ -44,31 +44,7 @@ impl Mutant {
     }
 }
 
-/// Switches on the planted bug that [`bug_variables`](crate::development::bug_variables) name, and
-/// otherwise keeps all of them off.
-///
-/// # Errors
-/// When the bug is unknown or not confirmed.
-pub fn plant_from_environment() -> Result<(), String> {
-    let Some(name) = std::env::var(BUG_VARIABLE).ok().filter(|_| HAS_BUGS) else {
-        active::for_this_process(None);
-        return Ok(());
-    };
-    let bug = Mutant::by_name(&name)
-        .ok_or_else(|| format!("{BUG_VARIABLE}: there is no mutant '{name}'"))?;
-    let (key, value) = CONFIRMATION;
-    // Building with the feature is confirmation enough.
-    if !cfg!(feature = "mutants") && std::env::var(key).as_deref() != Ok(value) {
-        return Err(format!(
-            "{BUG_VARIABLE} switches on a planted bug that can lose data; unset it, or confirm \
-             with {key}={value}"
-        ));
-    }
-    active::for_this_process(Some(bug));
-    Ok(())
-}
-
-mod active {
+pub(crate) mod active {
     use super::Mutant;
     use std::cell::Cell;
     use std::sync::OnceLock;
@@ -76,7 +52,7 @@ mod active {
     static PROCESS: OnceLock<Option<Mutant>> = OnceLock::new();
 
     /// `None` keeps every bug off, whatever the unit tests' variable says.
-    pub(super) fn for_this_process(mutant: Option<Mutant>) {
+    pub(crate) fn for_this_process(mutant: Option<Mutant>) {
         // The first one stays: a process has one bug at a time.
         let _ = PROCESS.set(mutant);
     }

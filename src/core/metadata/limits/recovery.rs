@@ -24,3 +24,7 @@ const _: () = assert!(REPEAT_MS < WAIT_FOR_ALL_MS && REPEAT_MS < STARTING_VALID_
 
 /// How long `node recover` waits for another node's response.
 pub const FORCED_CALL_MS_MAX: u64 = 3_000;
+
+/// The default wait for an absent node that may know of a change of voters. It is longer than a
+/// server takes to boot.
+pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;

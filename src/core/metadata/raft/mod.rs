@@ -49,7 +49,7 @@ pub(super) mod survivor;
 mod transfer;
 mod upkeep;
 mod vote;
-mod vote_check;
+pub(crate) mod vote_check;
 mod vote_slots;
 mod voter;
 mod writer;

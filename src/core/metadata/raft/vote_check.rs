@@ -6,6 +6,7 @@
 
 use super::clean_stop::CleanStop;
 use super::rules::{self, PollResponses, Voters};
+use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
 use crate::messages::types::{LogId, Vote};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
@@ -14,9 +15,6 @@ use std::time::Duration;
 
 /// A candidate that does not go by the clock skips a random number of terms, up to this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
-/// The default wait for an absent node that may know of a change of voters. It is longer than a
-/// server takes to boot.
-pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;
 /// How long voters that stopped at different times wait for one that outlived them. It is shorter,
 /// because no operator can accept a risk until there is a controller.
 pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;

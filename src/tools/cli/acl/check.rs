@@ -2,8 +2,6 @@
 
 use super::Row;
 use super::flags::{OperationFlags, ResourceFlags, principal};
-use crate::connect::ClusterArgs;
-use crate::failure::{Failure, warn};
 use crate::user::groups::{group_name, warn_unless_enforced};
 use purlin_client_core::{Admin, admin};
 use purlin_security::access::{
@@ -11,6 +9,8 @@ use purlin_security::access::{
     ResourceType, Rules, Session, TokenGroups, WILDCARD,
 };
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::{Failure, warn};
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr};
 

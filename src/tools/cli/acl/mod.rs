@@ -4,15 +4,15 @@ mod check;
 mod flags;
 
 use super::confirm::{self, Confirm};
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, warn};
-use super::output::Output;
-use super::text::counted;
 use super::user::groups::warn_unless_enforced;
 use flags::AclFlags;
 use purlin_admin_api::risks::{self, Risk};
 use purlin_client_core::Admin;
 use purlin_security::access::{Acl, AclFilter, GROUP_PREFIX, NameMatch, Permission, Principal};
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::Output;
+use purlin_terminal::text::counted;
 use serde::Serialize;
 
 const LOOK: &str = "purlin acl list";

@@ -1,15 +1,15 @@
 //! `purlin cluster backup`, and what it shares with `restore`.
 
 use super::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::{Output, printable, table};
-use crate::progress::{StatusLine, note};
-use crate::text::{bytes_for_people, counted};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use purlin_backup::tier::Tier;
 use purlin_backup::{BackupOptions, Error, Meter, Progress, Session, Store, Summary, TopicFilter};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_bucket::{ConnectOptions, Location};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Output, printable, table};
+use purlin_terminal::progress::{StatusLine, note};
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -65,11 +65,11 @@ pub(super) struct TransferArgs {
     #[arg(long, help_heading = "Transfer")]
     instance_credentials: bool,
     /// Limit the transfer to this many bytes per second
-    #[arg(long, value_name = "BYTES", value_parser = crate::units::bytes::<u64>(1024..=u64::MAX),
+    #[arg(long, value_name = "BYTES", value_parser = purlin_terminal::units::bytes::<u64>(1024..=u64::MAX),
           help_heading = "Transfer")]
     max_rate: Option<u64>,
     /// Seconds to retry a failing request, for example during a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::units::seconds::<u32>(crate::units::ANY),
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = purlin_terminal::units::seconds::<u32>(purlin_terminal::units::ANY),
           help_heading = "Transfer")]
     retry_timeout: u32,
     /// Leave out users, ACLs and quotas

@@ -1,12 +1,12 @@
 //! `purlin cluster bucket …`.
 
 use super::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::printable;
 use purlin_base::types::Offset;
 use purlin_base::types::tier::{Effects, Resolution};
 use purlin_client_core::Admin;
 use purlin_client_core::admin::assessment::Assessor;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
 use serde_json::json;
 
 /// The choices of a cluster whose bucket is ahead of it.

@@ -2,14 +2,15 @@
 
 use super::ClusterArgs;
 use crate::confirm::{Confirm, assess_configs, state_all};
-use crate::failure::{Failure, did_you_mean, nearest};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigChange, ConfigEntry, Resource};
 use purlin_metadata::state::configs::ConfigKind;
+use purlin_records::spelling::did_you_mean;
 use purlin_settings::ChangeOutcome;
+use purlin_terminal::failure::{Failure, nearest};
 use serde::Serialize;
 
 const ALL: &str = "purlin cluster config get --all, which lists every setting";
@@ -84,7 +85,7 @@ struct ChangeArgs {
 fn assignment(text: &str) -> Result<ConfigChange, String> {
     match text.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
         Some((key, value)) if !key.is_empty() => {
-            Ok(ConfigChange::Set(key.to_owned(), crate::units::config_value(key, value)?))
+            Ok(ConfigChange::Set(key.to_owned(), purlin_terminal::units::config_value(key, value)?))
         }
         _ => Err("write KEY=VALUE".to_owned()),
     }

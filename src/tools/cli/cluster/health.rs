@@ -1,15 +1,15 @@
 //! `purlin cluster health`: is all well, and if not, what exactly is degraded, and what still works.
 
 use super::{ClusterArgs, watch};
-use crate::failure::Failure;
-use crate::output::printable;
-use crate::text::counted;
 use purlin_admin_api::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
 use purlin_admin_api::health::Impact;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::health::{Advice, Cause, Health, Reason, sentence};
 use purlin_client_core::{Admin, Cluster};
+use purlin_terminal::failure::Failure;
 use purlin_terminal::foreign_addresses;
+use purlin_terminal::output::printable;
+use purlin_terminal::text::counted;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
     let cluster = args.connect.first_cluster().await?;
     let (health, next) = assess(&cluster).await?;
     if let Some(address) = purlin_client_core::cluster::detour::bypassed(&cluster).await {
-        crate::failure::warn(&format!(
+        purlin_terminal::failure::warn(&format!(
             "the node advertises {address}, where Kafka clients on this machine do not reach it; to change that: \
              purlin cluster config set advertised.listeners=NAME://HOST:PORT --node ID"
         ));

@@ -10,12 +10,12 @@ mod upgrade;
 mod verify;
 mod watch;
 
-use super::connect::{ClusterArgs, block_on};
-use super::failure::Failure;
 use super::node::{NodeRow, node_rows};
-use super::output::table;
-use super::text::counted;
-use crate::progress::noting_bucket_waits;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
+use purlin_terminal::progress::noting_bucket_waits;
+use purlin_terminal::text::counted;
 use serde::Serialize;
 
 /// Commands about the cluster.

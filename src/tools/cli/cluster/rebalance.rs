@@ -1,11 +1,7 @@
 //! `purlin cluster rebalance`.
 
 use super::ClusterArgs;
-use crate::failure::Failure;
 use crate::moves::{Copied, LOOK_EVERY, Reporter, progress_text, rate};
-use crate::output::{Format, Output, printable, table};
-use crate::progress::note;
-use crate::text::{bytes_for_people, counted};
 use purlin_admin_api::rebalance::{
     DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress, Status, Work,
 };
@@ -13,6 +9,10 @@ use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Format, Output, printable, table};
+use purlin_terminal::progress::note;
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 

@@ -1,15 +1,15 @@
 //! `purlin cluster restore`.
 
 use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
-use crate::failure::Failure;
-use crate::output::{printable, table};
-use crate::text::{bytes_for_people, counted};
 use purlin_backup::tier::{self, Listing, Tier};
 use purlin_backup::{Error, Meter, RestoreOptions, RestoreReport};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::{TimestampMs, TopicName};
 use purlin_bucket::Location;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{printable, table};
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde_json::json;
 
 /// Flags of `cluster restore`.
@@ -77,7 +77,7 @@ enum Later {
 
 fn time(text: &str) -> Result<TimestampMs, String> {
     let now = SystemClock.now();
-    if text == "now" { Ok(now) } else { crate::text::timestamp(text, now) }
+    if text == "now" { Ok(now) } else { purlin_terminal::text::timestamp(text, now) }
 }
 
 fn topic_name(text: &str) -> Result<String, String> {
@@ -91,7 +91,7 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((RESTORE_CONFIG, _)) => Err(format!("{RESTORE_CONFIG} is set by the restore itself")),
         Some((key, value)) if !key.is_empty() => {
-            Ok((key.to_owned(), crate::units::config_value(key, value)?))
+            Ok((key.to_owned(), purlin_terminal::units::config_value(key, value)?))
         }
         _ => Err("expected KEY=VALUE".to_owned()),
     }

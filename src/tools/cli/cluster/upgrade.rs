@@ -1,12 +1,12 @@
 //! `purlin cluster upgrade status|finalize`.
 
 use super::ClusterArgs;
-use crate::failure::Failure;
 use crate::node::name_some;
-use crate::output::table;
 use purlin_admin_api::health::NodeVersions;
 use purlin_base::types::version::MetadataVersion;
 use purlin_client_core::Admin;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
 use serde::Serialize;
 
 const STATUS: &str = "purlin cluster upgrade status";

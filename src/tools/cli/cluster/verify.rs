@@ -1,15 +1,15 @@
 //! `purlin cluster verify`: compares the replicas of each partition, and checks its objects.
 
 use super::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::table;
-use crate::progress::StatusLine;
-use crate::text::{bytes_for_people, counted};
 use futures::future::try_join_all;
 use purlin_admin_api::audit::{Outcome, Status, Target, TierCheck, TierStatus};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Admin, Error};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde::Serialize;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub(crate) struct VerifyArgs {
     /// The topic to verify [default: all, including internal ones]
     topic: Option<String>,
     /// Limit what each node reads to this many bytes per second [default: no limit]
-    #[arg(long, value_name = "BYTES", value_parser = crate::units::bytes::<u64>(65_536..=u64::MAX))]
+    #[arg(long, value_name = "BYTES", value_parser = purlin_terminal::units::bytes::<u64>(65_536..=u64::MAX))]
     max_rate: Option<u64>,
     /// Check only that the objects in the bucket exist, with their sizes
     #[arg(long)]

@@ -1,12 +1,12 @@
 //! `purlin cluster health --watch`.
 
 use super::health::{HealthArgs, as_text, assess};
-use crate::failure::Failure;
-use crate::interrupt::Interrupts;
-use crate::output::Format;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_client_core::Cluster;
 use purlin_client_core::admin::health::Health;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::output::Format;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ async fn check(args: &HealthArgs, kept: &mut Option<Arc<Cluster>>) -> Result<Hea
 
 /// Parses `--interval`.
 pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
-    let seconds = crate::units::fractional_seconds(text).ok();
+    let seconds = purlin_terminal::units::fractional_seconds(text).ok();
     let seconds = seconds.filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or("write seconds, from 0.1 to 86400")
 }

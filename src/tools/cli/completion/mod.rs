@@ -3,13 +3,13 @@
 
 mod line;
 
-use super::connect::{Connect, block_on};
-use super::failure::Failure;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use line::{Kind, Wanted};
 use purlin_base::types::text::is_unprintable;
 use purlin_client_core::Admin;
+use purlin_terminal::connect::{Connect, block_on};
+use purlin_terminal::failure::Failure;
 use std::io::Write as _;
 use std::time::Duration;
 

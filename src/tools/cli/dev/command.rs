@@ -1,9 +1,9 @@
 //! The user's command: its environment, its signals and its exit code.
 
 use super::Summary;
-use crate::failure::Failure;
 use purlin_base::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
 use purlin_base::env::rng;
+use purlin_terminal::failure::Failure;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use std::ffi::{OsStr, OsString};

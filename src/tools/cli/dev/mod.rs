@@ -8,9 +8,6 @@ mod secure;
 mod serve;
 mod settings;
 
-use super::failure::Failure;
-use super::output::{Format, Output};
-use super::text::counted;
 use chaos::Met;
 use command::{Command, Signals};
 use fixture::Fixture;
@@ -21,6 +18,9 @@ use purlin_base::types::TopicName;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::{Admin, NewTopic, Resource};
 use purlin_settings::config::HostPort;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Format, Output};
+use purlin_terminal::text::counted;
 use serde::Serialize;
 use settings::Settings;
 use std::collections::BTreeMap;
@@ -98,7 +98,7 @@ fn topic(text: &str) -> Result<NewTopic, String> {
         .transpose()?;
     let config = |pair: &str| {
         let (key, value) = pair.split_once('=').ok_or("write a config as KEY=VALUE")?;
-        Ok((key.to_owned(), super::units::config_value(key, value)?))
+        Ok((key.to_owned(), purlin_terminal::units::config_value(key, value)?))
     };
     Ok(NewTopic {
         name,
@@ -172,7 +172,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     }
     let seed =
         args.chaos.then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
-    super::connect::block_on(async {
+    purlin_terminal::connect::block_on(async {
         let mut signals = Signals::listen()?;
         let met = Met::new();
         let mut nodes = Nodes::new(args, &settings, seed, met.clone())?;

@@ -1,6 +1,5 @@
 //! `--secure`: the administrator's login, in the forms that clients take.
 
-use crate::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_client_core::Security;
@@ -9,6 +8,7 @@ use purlin_security::random;
 use purlin_security::tls::Secret;
 use purlin_security::trust::join::ClusterSecret;
 use purlin_security::trust::store::{CA_FILE, PRIVATE, replace};
+use purlin_terminal::failure::Failure;
 use std::path::Path;
 
 pub(super) const USER: &str = "admin";

@@ -5,8 +5,6 @@
 
 use super::chaos::{Event, NodeTap};
 use super::{DevArgs, secure};
-use crate::failure::Failure;
-use crate::output::Format;
 use purlin_base::env::disk::{Disk as _, RealDisk};
 use purlin_base::env::loggers;
 use purlin_node::RunningNode;
@@ -16,6 +14,8 @@ use purlin_settings::broker::{
     HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER,
 };
 use purlin_settings::config::{HostPort, NodeFlags, StartMode};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::Format;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,12 +1,12 @@
 //! `--set`: sorts Kafka's broker settings, so that those of a test container can be copied.
 
-use crate::failure::{Failure, warn};
-use crate::units::config_value;
 use purlin_client_core::admin::ConfigChange;
 use purlin_metadata::state::configs::belongs_to_cluster;
 use purlin_node::settings::definitions;
 use purlin_settings::broker::names::GROUP_COORDINATOR_REBALANCE_PROTOCOLS as REBALANCE_PROTOCOLS;
 use purlin_settings::{BROKER, Setting, listed};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::units::config_value;
 
 /// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
 /// and certificates are not here, because a test of security must not pass without them.

@@ -1,11 +1,12 @@
 //! `purlin group alter`.
 
 use super::changed;
-use crate::connect::ClusterArgs;
-use crate::failure::{Failure, did_you_mean};
 use crate::topic::changes_of;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::ConfigChange;
+use purlin_records::spelling::did_you_mean;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
 /// Flags of `group alter`.

@@ -1,16 +1,16 @@
 //! `purlin group describe`.
 
 use super::{explained, position_columns, share_position};
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::{printable, table};
-use crate::text::counted;
 use purlin_admin_api::lag::GroupPosition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::positions::{PositionReader, owners};
 use purlin_client_core::admin::streams::{self, MemberTasks, STREAMS};
 use purlin_client_core::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{printable, table};
+use purlin_terminal::text::counted;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,7 +182,7 @@ async fn describe(
     let has_begun = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
     let total = GroupPosition::total(partitions.iter().filter(has_begun).map(|row| row.position));
     if let Some(problem) = streams::problem(admin, &info).await {
-        crate::failure::warn(&problem);
+        purlin_terminal::failure::warn(&problem);
     }
     let mut tasks = streams::tasks(admin, &info).await?;
     let member = |member: GroupMember| MemberRow {

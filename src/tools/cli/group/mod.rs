@@ -6,10 +6,7 @@ mod redrive;
 mod seek;
 
 use super::confirm::Confirm;
-use super::connect::{ClusterArgs, block_on};
 use super::coordinated::Listed;
-use super::failure::{Failure, did_you_mean};
-use super::output::printable;
 use super::selection::Selection;
 use futures::StreamExt as _;
 use purlin_admin_api::lag::GroupPosition;
@@ -19,6 +16,10 @@ use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::positions::PositionReader;
 use purlin_client_core::admin::{GroupListing, SHARE, TopicPartition};
 use purlin_client_core::{Admin, Error};
+use purlin_records::spelling::did_you_mean;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
 use serde::Serialize;
 
 /// Groups whose offsets are asked for at one time.
@@ -269,7 +270,7 @@ async fn explained(
 /// A group with members goes on where they are, whatever it is told.
 fn has_members(group: &str, count: Option<usize>) -> Failure {
     let members = match count {
-        Some(count) => super::text::counted(count, "member"),
+        Some(count) => purlin_terminal::text::counted(count, "member"),
         None => "members".to_owned(),
     };
     Failure::new(

@@ -1,14 +1,14 @@
 //! `purlin group redrive`: sends a share group's dead letters back to their source partitions.
 
 use super::explained;
-use crate::connect::ClusterArgs;
-use crate::failure::{Failure, warn};
-use crate::output::table;
-use crate::progress::StatusLine;
-use crate::text::counted;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::Admin;
 use purlin_client_core::redrive::{DeadLetters, Options, Report, Row, Stopped, TOPIC_CONFIG};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::table;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::counted;
 
 /// Flags of `group redrive`.
 #[derive(Debug, clap::Args)]

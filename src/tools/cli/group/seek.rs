@@ -1,10 +1,7 @@
 //! `purlin group seek`.
 
 use super::{changed, explained, has_members};
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
 use crate::selection::{self, Selection};
-use crate::text::start_at;
 use purlin_admin_api::lag::lag;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
@@ -14,6 +11,9 @@ use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::positions::{PositionReader, partitions_to_reset, skip_ahead};
 use purlin_client_core::admin::{SHARE, TopicPartition};
 use purlin_client_core::{Admin, StartAt, requests};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::text::start_at;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 use super::fence::{self, Fencing};
 use super::{Mirror, Named, POLL, WAIT_MAX, show, texts};
 use crate::confirm::Confirm;
-use crate::failure::{Failure, warn};
-use crate::output::printable;
-use crate::progress::StatusLine;
-use crate::text::counted;
 use purlin_mirror::api::{Command, Description, ItemState, Readiness, Scope, State, check_waiver};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::counted;
 use std::time::Instant;
 
 #[derive(Debug, clap::Args)]

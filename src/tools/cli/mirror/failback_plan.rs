@@ -1,13 +1,13 @@
 //! What a failback will save and copy, as it is shown beforehand.
 
 use super::Mirror;
-use crate::failure::{Failure, warn};
-use crate::output::{printable, table};
-use crate::text::{bytes_for_people, counted};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_client_core::Admin;
 use purlin_mirror::api::{Command, Settings};
 use purlin_mirror::site::{Request, Size, Split, TopicOffsets, Truncation};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::{printable, table};
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! The flags of `purlin mirror failover` that say whether the source is fenced.
 
 use super::Mirror;
-use crate::failure::Failure;
-use crate::output::printable;
 use purlin_mirror::api::{Command, Description, State};
 use purlin_mirror::site::UNKNOWN_REQUEST;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Fencing {

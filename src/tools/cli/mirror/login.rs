@@ -1,12 +1,12 @@
 //! Reads a client properties file into settings that need nothing of this machine.
 
-use crate::failure::Failure;
 use purlin_client_core::Security;
 use purlin_client_core::security::expanded;
 use purlin_mirror::api::Login;
 use purlin_records::schema_client::Outside;
 use purlin_security::tls;
 use purlin_settings::config::read_client_file;
+use purlin_terminal::failure::Failure;
 use std::path::Path;
 
 pub(super) fn read(path: Option<&Path>) -> Result<Login, Failure> {

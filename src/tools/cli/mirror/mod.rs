@@ -9,13 +9,13 @@ mod show;
 mod verify;
 
 use super::confirm::Confirm;
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, warn};
-use super::output::printable;
-use super::progress::StatusLine;
 use purlin_client_core::cluster::{Backoff, Retry};
 use purlin_client_core::{Address, Cluster, Error};
 use purlin_mirror::api::{self, Command, Description, Report, Settings, Update};
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::StatusLine;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::PathBuf;
@@ -91,7 +91,7 @@ struct Choices {
     #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
     topics: Vec<glob::Pattern>,
     /// Bytes per second over all nodes, such as 50MB; 0 for no limit
-    #[arg(long, value_name = "BYTES", value_parser = super::units::bytes::<u64>(super::units::ANY))]
+    #[arg(long, value_name = "BYTES", value_parser = purlin_terminal::units::bytes::<u64>(purlin_terminal::units::ANY))]
     max_rate: Option<u64>,
     /// Copy no ACLs and users
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]

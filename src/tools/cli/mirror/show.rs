@@ -1,14 +1,14 @@
 //! The commands that only report: `list`, `describe` and the migration report.
 
 use super::{ClusterArgs, Mirror, Named, POLL};
-use crate::failure::{Failure, warn};
-use crate::output::{printable, table};
-use crate::progress::StatusLine;
-use crate::text::{bytes_for_people, counted};
 use purlin_base::ordered::Tree as _;
 use purlin_mirror::api::{
     self, Command, Description, ItemState, Lineage, Readiness, Report, State,
 };
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::{printable, table};
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::{bytes_for_people, counted};
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]

@@ -2,11 +2,11 @@
 
 use super::show::listed;
 use super::{Mirror, Named, POLL, WAIT_MAX, texts};
-use crate::failure::Failure;
-use crate::output::printable;
-use crate::progress::StatusLine;
-use crate::text::counted;
 use purlin_mirror::api::{self, Command, Item, ItemState, Readiness, Scope, Verification};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::counted;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -4,11 +4,11 @@
 //! as printed. Alternatives follow, after "or" or "if".
 
 use super::name_some;
-use crate::text::counted;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_metadata::state::plan::removal::Obstacle;
 use purlin_metadata::state::plan::{Layout, LayoutBroker};
+use purlin_terminal::text::counted;
 use std::collections::BTreeSet;
 
 const ADD_A_NODE: &str = "add a node with purlin node join";

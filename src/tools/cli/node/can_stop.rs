@@ -5,16 +5,16 @@ mod older;
 
 pub(super) use guard::{Force, Guard};
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::progress::StatusLine;
-use crate::units;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::{printable, shell_word};
 use purlin_client_core::{Admin, Error};
 use purlin_metadata::state::stop_cost::{
     Absence, Question, StopCheckResponse, StopCost, StopDecision, Target,
 };
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::units;
 use std::time::{Duration, Instant};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);

@@ -2,11 +2,11 @@
 
 use super::or_init::init_or_join;
 use super::{InitFlags, NewNode, with_seeds};
-use crate::failure::Failure;
 use purlin_node::Seeding;
 use purlin_node::image::{self, Plan, Role};
 use purlin_node::settings::{self, Launch};
 use purlin_settings::config::{NodeFlags, StartMode};
+use purlin_terminal::failure::Failure;
 use std::ffi::OsString;
 
 /// In the image, flags of a node without a command are for this one, as in `docker run purlin --secure`.

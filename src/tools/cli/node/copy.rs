@@ -1,13 +1,13 @@
 //! `purlin node separate` and `purlin node confirm-move`: the two decisions about a copied directory.
 
 use super::recover::{DRY_RUN, Moved, Outcome, address, fates, or_none};
-use crate::failure::Failure;
-use crate::log::hold_stopped;
-use crate::output::Output;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::shell_word;
 use purlin_node::recover::{Plan, Stopped, list};
+use purlin_record_commands::log::hold_stopped;
 use purlin_settings::config::HostPort;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::Output;
 use serde_json::json;
 use std::path::PathBuf;
 

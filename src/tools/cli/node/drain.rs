@@ -3,18 +3,18 @@
 use super::advice::Adviser;
 use super::can_stop::{Force, Guard};
 use super::name_some;
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
 use crate::layout::layout;
 use crate::moves::LOOK_EVERY;
-use crate::progress::StatusLine;
-use crate::text::counted;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::cluster::Snapshot;
 use purlin_client_core::{Admin, Error};
 use purlin_metadata::state::configs::DRAIN;
 use purlin_settings::broker::MAINTENANCE;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::counted;
 use serde_json::json;
 use std::time::{Duration, Instant};
 

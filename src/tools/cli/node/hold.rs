@@ -10,8 +10,8 @@
 mod steps;
 
 use super::kubernetes::{Api, ApiError};
-use crate::failure::Failure;
-use crate::progress::note;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::note;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! `purlin node list`.
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
 use purlin_admin_api::findings::{NO_CONTROLLER, READ_ONLY};
 use purlin_admin_api::health::is_ready;
 use purlin_admin_api::rebalance::{DownState, HealingStatus};
@@ -10,6 +8,8 @@ use purlin_client_core::admin::health::is_superseded;
 use purlin_client_core::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use purlin_client_core::cluster::Snapshot;
 use purlin_metadata::state::configs::{DRAIN, VERSION};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
 use serde::Serialize;
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 
 use super::can_stop::{Force, Guard};
 use super::{drain, name_some};
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::progress::note;
-use crate::text::counted;
 use purlin_base::types::NodeId;
 use purlin_settings::broker::MAINTENANCE;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::note;
+use purlin_terminal::text::counted;
 use serde_json::json;
 
 /// Flags of `node maintenance`.

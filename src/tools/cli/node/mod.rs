@@ -22,11 +22,11 @@ pub(super) use container::with_image_command;
 pub(super) use list::{NodeRow, rows as node_rows};
 pub(super) use purlin_client_core::admin::health::name_some;
 
-use super::connect::{ClusterArgs, block_on};
-use super::failure::Failure;
 use purlin_node::Seeding;
 use purlin_node::settings::{self, Launch};
 use purlin_settings::config::{NodeFlags, StartMode};
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]

@@ -1,11 +1,11 @@
 //! `purlin node join --or-init`: one command line for every node of a new cluster.
 
 use super::{NewNode, with_seeds};
-use crate::failure::Failure;
 use purlin_node::secure::Options;
 use purlin_node::settings::{self, Launch};
 use purlin_node::{Error, Seeding};
 use purlin_settings::config::{HostPort, LATER_SEEDS_VARIABLE, NodeFlags, StartMode};
+use purlin_terminal::failure::Failure;
 
 /// Creates the cluster if this node is the first seed and a majority of the seeds have none; otherwise joins.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {

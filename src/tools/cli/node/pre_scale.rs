@@ -7,14 +7,14 @@
 use super::can_stop::Guard;
 use super::pre_stop::Surplus;
 use super::remove::{self, Choices};
-use crate::connect::ClusterArgs;
-use crate::failure::{Failure, warn};
-use crate::progress::note;
 use futures::future::join_all;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::ClusterBroker;
 use purlin_security::tls::Secret;
 use purlin_security::trust::join::{ClusterSecret, Pass};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::progress::note;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;

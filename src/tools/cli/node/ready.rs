@@ -1,10 +1,10 @@
 //! `purlin node ready`: the image's health check, which asks `/readyz` because that needs no login.
 
-use crate::failure::Failure;
 use purlin_node::image;
 use purlin_pipelines::http_client::{self, Client};
 use purlin_security::tls::{self, Anchor};
 use purlin_settings::config::HostPort;
+use purlin_terminal::failure::Failure;
 use rustls::ClientConfig;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! `purlin node recover`.
 
-use super::super::failure::Failure;
-use super::super::log::hold_stopped;
-use super::super::output::{Output, printable, table};
-use super::super::progress::StatusLine;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{ClusterId, NodeId, TopicPartition};
 use purlin_node::recover::{Plan, Stopped, TopicPlan, list};
+use purlin_record_commands::log::hold_stopped;
 use purlin_settings::config::HostPort;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Output, printable, table};
+use purlin_terminal::progress::StatusLine;
 use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;

@@ -1,11 +1,11 @@
 //! The security flags of `node init`, `node join` and `node start`.
 
-use crate::failure::Failure;
 use purlin_node::secure::Options;
 use purlin_security::limits::trust::CA_LIFETIME_S;
 use purlin_security::tls::Secret;
 use purlin_security::trust::join::ClusterSecret;
 use purlin_security::trust::{PeerFiles, Token};
+use purlin_terminal::failure::Failure;
 use rustls::pki_types::ServerName;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
@@ -100,7 +100,7 @@ fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> 
 
 /// Reads a duration such as `90d`, as seconds.
 pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, String> {
-    let span_ms = crate::text::span_ms(text.trim())
+    let span_ms = purlin_terminal::text::span_ms(text.trim())
         .ok_or("write a number and a unit, such as 30s, 15m, 24h or 7d")?;
     let min = allowed.start();
     let max_days = allowed.end() / 86_400;

@@ -1,12 +1,12 @@
 //! `purlin node token` and `purlin node ca`.
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::{Format, printable, table};
-use crate::progress::note;
 use purlin_node::limits::trust::TOKEN_LIFETIME_S_MAX;
 use purlin_security::trust::Stage;
 use purlin_security::trust::control::{Authorities, Request, Response};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{Format, printable, table};
+use purlin_terminal::progress::note;
 use std::io::IsTerminal as _;
 
 /// Default lifetime of a join token.

@@ -1,10 +1,10 @@
 //! `purlin partition acknowledge-loss`.
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::table;
 use crate::selection::{self, Selection};
 use purlin_client_core::Admin;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! `purlin partition elect`.
 
 use crate::confirm::Confirm;
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::table;
 use crate::selection::{self, Selection};
 use purlin_admin_api::risks;
 use purlin_base::protocol::ErrorCode;
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
 use serde::Serialize;
 
 /// Flags of `partition elect`.

@@ -6,8 +6,8 @@ mod plan_file;
 mod reassign;
 mod throttle;
 
-use super::connect::block_on;
-use super::failure::Failure;
+use purlin_terminal::connect::block_on;
+use purlin_terminal::failure::Failure;
 
 /// Commands about partitions.
 #[derive(Debug, clap::Subcommand)]

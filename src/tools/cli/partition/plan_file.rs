@@ -1,9 +1,9 @@
 //! Reassignment plans in the JSON format of `kafka-reassign-partitions.sh`.
 
-use crate::failure::Failure;
 use purlin_base::encoding;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::Move;
+use purlin_terminal::failure::Failure;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::Read;

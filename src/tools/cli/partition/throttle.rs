@@ -3,11 +3,11 @@
 //! Each topic lists the rates of its moving partitions in a config. The cluster deletes an entry
 //! when its move ends, so the command only has to withdraw those whose moves never began.
 
-use crate::failure::{Failure, warn};
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::{Admin, Error};
 use purlin_settings::partition_rate;
 use purlin_settings::topic::MOVE_THROTTLES as LIST;
+use purlin_terminal::failure::{Failure, warn};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A rate, and the partitions whose moves it slows.

@@ -4,11 +4,12 @@ mod rewrite;
 mod run;
 mod show;
 
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, did_you_mean};
-use super::text::counted;
 use purlin_client_core::Cluster;
 use purlin_pipelines::Pipeline;
+use purlin_records::spelling::did_you_mean;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::text::counted;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

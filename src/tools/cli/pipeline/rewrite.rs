@@ -1,10 +1,10 @@
 //! `purlin connect rewrite`.
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::progress::StatusLine;
-use crate::text::{bytes_for_people, counted};
 use purlin_pipelines::{Rewrite, Rewritten};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::{bytes_for_people, counted};
 use std::path::PathBuf;
 
 /// Flags of `connect rewrite`.

@@ -1,15 +1,15 @@
 //! `purlin connect run`.
 
-use crate::connect::Connect;
-use crate::failure::Failure;
-use crate::interrupt::Interrupts;
-use crate::output::printable;
-use crate::progress::{StatusLine, note};
-use crate::text::{bytes_for_people, counted};
 use crate::topic::print_notice;
 use purlin_base::env::{shutdown, spawn};
 use purlin_client_core::Cluster;
 use purlin_pipelines::{Runner, State, Status};
+use purlin_terminal::connect::Connect;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::{StatusLine, note};
+use purlin_terminal::text::{bytes_for_people, counted};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! The text of `connect describe` and `connect delete`.
 
-use crate::failure::Failure;
-use crate::output::{printable, table};
-use crate::text::counted;
 use purlin_pipelines::{Deleted, Description, Status, Stuck};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::{printable, table};
+use purlin_terminal::text::counted;
 use serde_json::json;
 
 pub(super) fn description(description: &Description) -> Result<String, Failure> {

@@ -2,10 +2,10 @@
 
 use super::{Common, about, subject_name};
 use crate::confirm::Confirm;
-use crate::failure::Failure;
-use crate::text::counted;
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::Selector;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::text::counted;
 use serde_json::json;
 
 /// Flags of `schema delete`.

@@ -1,11 +1,11 @@
 //! A schema file with its format and references. Only the named file is ever read.
 
 use super::about;
-use crate::failure::Failure;
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::{Error, Registry, Selector, beside, optional};
 use purlin_schema::limits::TEXT_BYTES_MAX;
 use purlin_schema::{Format, Reference, Source};
+use purlin_terminal::failure::Failure;
 use serde_json::Value;
 use std::io::Read;
 use std::path::Path;

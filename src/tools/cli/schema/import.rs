@@ -1,12 +1,12 @@
 //! `purlin schema import`.
 
 use super::Common;
-use crate::failure::{Failure, warn};
-use crate::progress::StatusLine;
-use crate::text::counted;
 use purlin_records::schema_client::import::{Contents, Plan};
 use purlin_records::schema_client::{Error, Mode, Outside, Registry};
 use purlin_settings::config::read_client_file;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::progress::StatusLine;
+use purlin_terminal::text::counted;
 use serde_json::json;
 use std::path::PathBuf;
 

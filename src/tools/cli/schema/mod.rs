@@ -7,11 +7,11 @@ mod read;
 mod register;
 mod settings;
 
-use super::connect::{Connect, block_on};
-use super::failure::Failure;
-use super::output::Output;
-use super::registry::{RegistryFlag, explain};
 use purlin_records::schema_client::{Error, Registry};
+use purlin_terminal::connect::{Connect, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::Output;
+use purlin_terminal::registry::{RegistryFlag, explain};
 
 /// Commands about schemas.
 #[derive(Debug, clap::Subcommand)]

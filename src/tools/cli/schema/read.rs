@@ -2,14 +2,14 @@
 
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
-use crate::failure::Failure;
-use crate::output::printable;
-use crate::progress::note;
 use futures::{StreamExt as _, TryStreamExt as _};
 use purlin_records::json_record::id_value;
 use purlin_records::limits::schema_client::READS_MAX;
 use purlin_records::schema_client::{Error, Registry, Selector, Version, optional};
 use purlin_schema::{Change, Guid, SchemaId, Source};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::printable;
+use purlin_terminal::progress::note;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

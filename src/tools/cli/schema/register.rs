@@ -2,10 +2,10 @@
 
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
-use crate::failure::{Failure, warn};
 use purlin_base::types::text::shell_word;
 use purlin_records::schema_client::{Error, Registry, Selector};
 use purlin_schema::{Level, Source};
+use purlin_terminal::failure::{Failure, warn};
 use serde_json::json;
 use std::path::PathBuf;
 

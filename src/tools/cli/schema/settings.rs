@@ -1,10 +1,11 @@
 //! `purlin schema compatibility` and `purlin schema mode`.
 
 use super::{Common, subject_name};
-use crate::failure::{Failure, did_you_mean, warn};
-use crate::output::table;
 use purlin_records::schema_client::{Config, Mode, Registry};
+use purlin_records::spelling::did_you_mean;
 use purlin_schema::{Level, Policy};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::table;
 use serde_json::{Value, json};
 
 /// Flags of `schema compatibility`.

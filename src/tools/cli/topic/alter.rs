@@ -2,8 +2,6 @@
 
 use super::{changes_of, refuse_unknown, with_key_suggestion};
 use crate::confirm::{Confirm, assess_configs};
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
 use crate::layout::{carry_out, layout};
 use purlin_admin_api::rebalance::{Order, Phase};
 use purlin_admin_api::risks;
@@ -12,6 +10,8 @@ use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_metadata::state::plan::plan_weighted_replication_factor;
 use purlin_metadata::state::{Reassignment, RefusalKind};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
 /// Rounds of planning: a rebalance may change partitions between a plan and its start.

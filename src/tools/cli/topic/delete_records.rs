@@ -1,16 +1,16 @@
 //! `purlin topic delete-records`.
 
 use crate::confirm::{Confirm, is_watched, state_all};
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
 use crate::selection::{self, Selection};
-use crate::text::start_at;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
 use purlin_client_core::{Admin, Cluster, Error};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::text::start_at;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

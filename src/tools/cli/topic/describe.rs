@@ -1,13 +1,13 @@
 //! `purlin topic describe`.
 
-use crate::connect::ClusterArgs;
-use crate::failure::Failure;
-use crate::output::table;
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigEntry, Resource};
 use purlin_client_core::cluster::{Cluster, PartitionInfo, TopicInfo};
+use purlin_terminal::connect::ClusterArgs;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::output::table;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

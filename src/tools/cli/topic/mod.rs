@@ -5,10 +5,6 @@ mod delete_records;
 mod describe;
 
 use super::confirm::{Confirm, is_watched};
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, did_you_mean, nearest};
-use super::output::{Output, table};
-use super::units::pair;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
@@ -17,7 +13,12 @@ use purlin_client_core::admin::{
 };
 use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Admin, Error};
+use purlin_records::spelling::did_you_mean;
 use purlin_settings::Listed;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, nearest};
+use purlin_terminal::output::{Output, table};
+use purlin_terminal::units::pair;
 use serde::Serialize;
 use std::io::Write as _;
 
@@ -322,7 +323,9 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let mut assessments = Vec::new();
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
-            super::failure::warn(&format!("topic '{name}' is internal: it holds {holds}"));
+            purlin_terminal::failure::warn(&format!(
+                "topic '{name}' is internal: it holds {holds}"
+            ));
             // Otherwise the review asks.
             if !super::confirm::is_typed() {
                 args.confirm.ask("Delete it?")?;
@@ -379,7 +382,9 @@ async fn delete_saved<T>(
         (outcome, unsaved) = delete(false).await;
     }
     if let Some(lack) = unsaved {
-        super::failure::warn(&format!("this deletion cannot be fully undone, because {lack}"));
+        purlin_terminal::failure::warn(&format!(
+            "this deletion cannot be fully undone, because {lack}"
+        ));
     }
     outcome
 }

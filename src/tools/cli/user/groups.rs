@@ -1,17 +1,18 @@
 //! `purlin user group …`: the stored memberships of the groups that ACLs name.
 
 use crate::confirm;
-use crate::connect::{ClusterArgs, block_on};
-use crate::failure::{Failure, did_you_mean, warn};
-use crate::output::printable;
-use crate::text::counted;
 use purlin_admin_api::risks;
 use purlin_base::ordered::SortDyn as _;
 use purlin_client_core::Admin;
+use purlin_records::spelling::did_you_mean;
 use purlin_security::access::{
     GROUP_PREFIX, Membership, MembershipList, check_group_name, check_member_name,
 };
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::printable;
+use purlin_terminal::text::counted;
 use std::collections::BTreeSet;
 
 const LOOK: &str = "purlin user group list";

@@ -371,12 +371,3 @@ async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> 
     }
     Ok(())
 }
-
-impl From<jq::Error> for Failure {
-    fn from(error: jq::Error) -> Self {
-        match error {
-            jq::Error::Invalid(_) => Self::Usage(format!("--filter: {error}")),
-            jq::Error::Process(_) => Self::plain(error.to_string()),
-        }
-    }
-}

@@ -104,7 +104,7 @@ impl Sink {
 
     /// Prints a batch, up to as many records as are left.
     pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
-        (self.topic_partition, self.done_to) = (Some(batch.topic_partition()), batch.from());
+        (self.topic_partition, self.done_to) = (Some(batch.place()), batch.from());
         for record in batch {
             let record = match record {
                 Ok(record) => record,

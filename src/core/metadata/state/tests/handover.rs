@@ -269,7 +269,7 @@ fn a_stop_passes_each_partition_to_its_furthest_follower_as_late_as_it_must() {
     let step = stop_step(&mut sequence, &script, STOP_MS, missing, true);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [3, 3]);
-    assert_eq!(stop_step(&mut sequence, &script, STOP_MS, missing, true), StopStep::Query);
+    assert_eq!(stop_step(&mut sequence, &script, STOP_MS, missing, true), StopStep::RequestStop);
 }
 
 #[test]
@@ -277,21 +277,21 @@ fn an_ordinary_stop_asks_at_once_and_one_with_an_upload_moves_its_leaders_first(
     let mut script = cluster();
     let mut sequence = StopSequence::new(NodeId(1), 0, STOP_MS, 0);
     let drained = [[0; 2]; 2];
-    assert_eq!(stop_step(&mut sequence.clone(), &script, 0, drained, true), StopStep::Query);
+    assert_eq!(stop_step(&mut sequence.clone(), &script, 0, drained, true), StopStep::RequestStop);
     assert_eq!(stop_step(&mut sequence, &script, 0, drained, false), StopStep::Wait);
     let step = stop_step(&mut sequence, &script, 1, drained, false);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [2, 2]);
     assert_eq!(stop_step(&mut sequence, &script, 2, drained, false), StopStep::Save);
     assert_eq!(stop_step(&mut sequence, &script, 3, drained, false), StopStep::Wait);
-    assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::Query);
+    assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::RequestStop);
 }
 
 #[test]
 fn a_stop_that_no_controller_confirms_collects_from_the_other_leaders() {
     let script = cluster();
     let mut sequence = StopSequence::new(NodeId(2), 0, STOP_MS, 0);
-    assert_eq!(stop_step(&mut sequence, &script, 0, [[0; 2]; 2], true), StopStep::Query);
+    assert_eq!(stop_step(&mut sequence, &script, 0, [[0; 2]; 2], true), StopStep::RequestStop);
     let StopStep::Collect(collection) = stop_step(&mut sequence, &script, 1, [[0; 2]; 2], true)
     else {
         panic!("it still waits")

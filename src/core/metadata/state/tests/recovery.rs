@@ -5,8 +5,8 @@ use super::super::recovery::{
     Departures, Inspection, LogReport, LogReports, Recovery, Risk, Trust,
 };
 use super::*;
+use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
 use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS};
-use crate::raft::vote_check::WAIT_FOR_ABSENT_NODE_MS;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};

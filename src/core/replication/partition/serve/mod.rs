@@ -13,7 +13,7 @@
 //! No lock is held across an await, and no bytes are served whose checksum was not verified.
 
 mod cold;
-mod ready;
+pub(crate) mod ready;
 mod session;
 mod update;
 

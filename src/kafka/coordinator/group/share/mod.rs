@@ -35,7 +35,7 @@ const HOLD_MS_MAX: i64 = 10_000;
 /// A request about one share group.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
-pub(crate) enum ShareRequest {
+pub enum ShareRequest {
     Heartbeat {
         caller: Caller,
         request: ShareGroupHeartbeatRequest,
@@ -55,7 +55,7 @@ pub(crate) enum ShareRequest {
 
 /// The settings of a group that concern its membership.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MemberLimits {
+pub struct MemberLimits {
     pub(crate) session_timeout_ms: i32,
     pub(crate) heartbeat_interval_ms: i32,
     pub(crate) assignment_interval_ms: i32,
@@ -63,7 +63,7 @@ pub(crate) struct MemberLimits {
 }
 
 #[derive(Debug)]
-pub(crate) enum ShareResponse {
+pub enum ShareResponse {
     /// The state of `topics` must be initialised before the response is sent.
     Heartbeat {
         response: ShareGroupHeartbeatResponse,

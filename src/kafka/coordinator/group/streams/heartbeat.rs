@@ -24,7 +24,7 @@ const TAGS_STATUS_SINCE: i16 = 1;
 
 /// A request that is valid in itself.
 #[derive(Debug)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     caller: Caller,
     request: StreamsGroupHeartbeatRequest,
     settings: StreamsSettings,

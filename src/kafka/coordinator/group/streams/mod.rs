@@ -42,14 +42,14 @@ use purlin_base::protocol::messages::streams_group_heartbeat::{
 use purlin_base::protocol::{DecodeError, ErrorCode, Str};
 
 #[derive(Debug)]
-pub(crate) enum StreamsRequest {
+pub enum StreamsRequest {
     Heartbeat(Box<Heartbeat>),
     Describe { with_graph: bool },
     SetGraph { member: Str, topology_epoch: i32, graph: Bytes },
 }
 
 #[derive(Debug)]
-pub(crate) enum StreamsResponse {
+pub enum StreamsResponse {
     /// With the topics to create.
     Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
     Described(DescribedStreamsGroup),

@@ -5,7 +5,6 @@
 
 use super::met::Met;
 use super::{CLIENT_ID, report_for_clients};
-use crate::output::printable;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use purlin_base::env::rng::{self, Seeded};
 use purlin_base::ordered::CollectTree as _;
@@ -19,6 +18,7 @@ use purlin_base::protocol::{ErrorCode, Request, Str, Writer};
 use purlin_client_core::admin::{Admin, GroupInfo};
 use purlin_client_core::coordinator::Coordinator;
 use purlin_client_core::{Cluster, Error, requests};
+use purlin_terminal::output::printable;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;

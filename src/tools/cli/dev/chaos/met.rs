@@ -1,9 +1,9 @@
 //! What the application has met, by the responses and connections that the nodes report.
 
 use super::{report, report_for_clients};
-use crate::failure::warn;
-use crate::output::printable;
-use crate::text::counted;
+use purlin_terminal::failure::warn;
+use purlin_terminal::output::printable;
+use purlin_terminal::text::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;

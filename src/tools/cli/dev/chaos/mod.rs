@@ -9,10 +9,10 @@ pub(super) use met::{Event, Met};
 pub(super) use tap::NodeTap;
 
 use super::nodes::Nodes;
-use crate::failure::Failure;
 use purlin_base::env::rng::Seeded;
 use purlin_client_core::Error;
 use purlin_client_core::admin::{Admin, Move};
+use purlin_terminal::failure::Failure;
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::time::Duration;

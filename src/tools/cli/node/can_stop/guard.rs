@@ -2,11 +2,11 @@
 //! and where it gets no answer.
 
 use super::{name, poll, steps, words};
-use crate::failure::Failure;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Admin, Error};
 use purlin_metadata::state::stop_cost::{Absence, Question, StopCheckResponse, StopCost, Target};
+use purlin_terminal::failure::Failure;
 use std::time::{Duration, Instant};
 
 /// Covers the last moments of a node that has just started.

@@ -11,10 +11,10 @@
 use super::super::can_stop;
 use super::super::kubernetes::{Api, ApiError, Pod, StatefulSet};
 use super::{Log, PreStopArgs, RETRY_PAUSE};
-use crate::failure::Failure;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_metadata::state::stop_cost::{Question, StopCheckResponse, Target};
+use purlin_terminal::failure::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 

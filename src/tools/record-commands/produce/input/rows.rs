@@ -17,7 +17,7 @@ pub(super) fn read(
     let named =
         |text: &str| format!("{name}{} {text}", if text.starts_with("line ") { ',' } else { ':' });
     let state = RefCell::new((pass, lines, Ok(())));
-    let mut each = |csv::InputPosition { line, .. }, row: Result<Row, String>| {
+    let mut each = |csv::RowSpan { line, .. }, row: Result<Row, String>| {
         let (pass, lines, outcome) = &mut *state.borrow_mut();
         let origin = || InputPosition { input: name.clone(), unit: "line", number: line };
         *outcome = match row {

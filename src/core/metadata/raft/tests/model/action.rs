@@ -3,7 +3,8 @@
 use super::disk::{Brokers, Corruption, Fact, Set};
 use super::replication::Delivery;
 use super::world::{Role, World};
-use crate::raft::vote_check::{WAIT_FOR_ABSENT_NODE_MS, WAIT_FOR_VOTER_MS};
+use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
+use crate::raft::vote_check::WAIT_FOR_VOTER_MS;
 use purlin_base::types::version::Feature;
 use std::fmt;
 use std::ops::Range;

@@ -4,9 +4,10 @@
 
 use super::disk::{Brokers, Disk, Entry, Fact, SLOTS, Set, broker_epoch, last_members};
 use super::world::{Role, World};
+use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
 use crate::messages::types::Vote;
 use crate::raft::divergence::LocalView;
-use crate::raft::vote_check::{Audience, WAIT_FOR_ABSENT_NODE_MS, WAIT_FOR_VOTER_MS};
+use crate::raft::vote_check::{Audience, WAIT_FOR_VOTER_MS};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,8 @@
 use super::checker::{Invariant, Rare, holds};
 use super::disk::{Fact, Set, last_members};
 use super::world::World;
-use crate::raft::vote_check::{Audience, WAIT_FOR_ABSENT_NODE_MS};
+use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
+use crate::raft::vote_check::Audience;
 use std::time::Duration;
 
 /// Rounds of elections and replication that a fair schedule may take.

@@ -1,1 +1,0 @@
-//! The limits that this crate uses.
