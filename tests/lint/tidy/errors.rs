@@ -11,14 +11,18 @@ const SENDERS: &[&str] = &[
     "src/core/metadata/",
     "src/core/replication/",
     "src/node/",
+    "src/extensions/catalog/",
+    "src/extensions/mirror/",
+    "src/extensions/registry/",
+    "src/extensions/tiering/",
 ];
 
 /// The variants of `ErrorCode` that those crates name outside their tests.
 fn named_codes() -> BTreeSet<&'static str> {
-    let senders = scanned("src")
-        .iter()
-        .filter(|it| !it.test_only && SENDERS.iter().any(|folder| it.name.starts_with(folder)));
-    let paths = senders.flat_map(|it| &it.paths).filter(|path| !path.in_test);
+    let senders = scanned("src").iter().filter(|source| {
+        !source.test_only && SENDERS.iter().any(|folder| source.name.starts_with(folder))
+    });
+    let paths = senders.flat_map(|source| &source.paths).filter(|path| !path.in_test);
     let variants = paths.filter_map(|path| match path.segments.as_slice() {
         [.., owner, variant] if owner == "ErrorCode" => Some(variant.as_str()),
         _ => None,

@@ -1,6 +1,6 @@
-//! Keeps the house in order: floors, pure rooms, doors to the world, documentation, links.
+//! Checks the order of imports, the pure modules, the uses of the operating system, and the links.
 //!
-//! Reads the sources as text and tokens; nothing has to compile for it to speak. Every complaint
+//! Reads the sources as text and tokens; the code that it checks need not compile. Every complaint
 //! is `file:line: what is wrong and what to do`. The sizes of the largest files and functions are
 //! printed (`cargo test --test tidy -- --nocapture`), to be looked at, never to be failed.
 
@@ -13,113 +13,90 @@ mod releases;
 mod scan;
 
 use scan::{Source, sources};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// What a module that shares its crate may import. For a crate of one module, the manifest says so.
+/// What a module may import from Purlin, where its crate's manifest allows more.
+///
+/// Here and below, a path starts with a crate without `purlin_`, and covers all that is below it.
 const DEPENDENCIES: &[(&str, &str)] = &[
-    ("types", ""),
-    ("env", "types"),
-    ("protocol", "types"),
-    ("plot", ""),
-    ("metrics", "types protocol env"),
-    ("settings", "types security"),
-    ("config", "types env security settings"),
-    ("rpc", "types env protocol metrics security"),
-    ("http", "types env metrics security settings"),
-    ("bucket", "types env"),
-    ("remote", "types env protocol bucket"),
-    ("log", "types env protocol metrics"),
-    ("replica", "types"),
-    ("partition", "types env protocol metrics config log rpc replica remote"),
-    ("metadata::state", "types protocol security settings"),
-    ("handles", "types env security config rpc partition metadata coordinator"),
-    ("host_names", "env settings http metadata handles"),
+    ("base::types", ""),
+    ("base::env", "base::types"),
+    ("base::protocol", "base::types"),
+    ("base::plot", ""),
+    ("base::metrics", "base::types base::protocol base::env"),
+    ("base::remote_tier", "base::types"),
+    ("admin_api", "base::types"),
+    ("settings", "base::types security"),
+    ("settings::config", "base::types base::env security settings"),
+    ("replication::replica", "base::types"),
+    ("replication::partition", "base settings storage rpc replication::replica"),
+    ("metadata::state", "base::types base::protocol admin_api security settings"),
     (
-        "delivery",
-        "types env protocol metrics settings config security log rpc partition metadata coordinator handles",
+        "broker::handles",
+        "base::types base::env security settings::config rpc replication::partition metadata coordinator",
+    ),
+    ("broker::host_names", "base::env settings http_server metadata broker::handles"),
+    ("broker::delivery::state", "base::types admin_api"),
+    (
+        "broker::delivery",
+        "base admin_api settings security storage rpc replication::partition metadata coordinator \
+         broker::handles broker::delivery::state",
     ),
     (
-        "tiering",
-        "types env metrics settings config bucket remote log partition metadata delivery handles",
+        "broker::kafka",
+        "base admin_api settings security storage replication::partition metadata coordinator \
+         broker::delivery",
     ),
-    ("delivery::state", "types"),
+    ("records::spelling", "base::types"),
+    ("records::copying", "base::types base::protocol"),
+    ("records::time", "base::types admin_api settings::config client_core"),
     (
-        "kafka",
-        "types env protocol metrics security settings config log partition metadata coordinator schema \
-         delivery tiering",
+        "records::schema_client",
+        "base::types base::env base::protocol admin_api security schema client_core",
     ),
+    ("records::typed", "base::env base::protocol client_core schema records::schema_client"),
     (
-        "registry",
-        "types env protocol metrics security config log schema http rpc metadata coordinator kafka handles host_names",
+        "records::json_record",
+        "base::types base::protocol client_core schema records::typed records::spelling records::time",
     ),
-    ("typed", "env protocol client schema schema_client"),
-    ("spelling", "types"),
-    ("copying", "types protocol"),
-    ("time", "types config client"),
-    ("json_record", "types protocol client schema typed spelling time"),
-    ("jq", "types env protocol client schema typed"),
-    (
-        "connect",
-        "types env protocol metrics security config http client jq schema schema_client typed time bucket",
-    ),
-    (
-        "backup",
-        "types env protocol security settings client schema bucket remote schema_client copying",
-    ),
-    (
-        "mirror",
-        "types env protocol security settings config rpc partition metadata coordinator client backup copying delivery registry schema_client handles tiering",
-    ),
-    (
-        "purlin_http",
-        "types env protocol metrics security settings config http schema schema_client typed json_record spelling time",
-    ),
-    ("purlin_tables", "types env protocol security schema schema_client typed bucket connect"),
-    ("bench", "types env protocol plot client"),
-    ("schema_client", "types env protocol security schema client"),
-    (
-        "node",
-        "types env protocol metrics security settings config http log rpc replica partition metadata \
-         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror handles \
-         host_names",
-    ),
-    (
-        "console",
-        "types env protocol metrics security settings config http log partition metadata coordinator kafka \
-         client jq connect schema delivery registry schema_client typed mirror",
-    ),
+    ("records::jq", "base::types base::env base::protocol client_core schema records::typed"),
 ];
 
-/// Modules that every other one may import.
-const SHARED: &[&str] = &[
-    "binary",
-    "development",
-    "encoding",
-    "limits",
-    "logging",
-    "ordered",
-    "testing",
-    "seed",
-    "version",
-];
+/// The crates in which each top module needs a row, so that a new one gets a place in the order.
+const LAYERED: &[&str] = &["base", "replication", "broker", "records"];
 
-/// Rooms that decide and never act: no runtime, clock, chance, files, or order of a hash map.
+/// Top modules that need no row, because every other module may import them.
+const SHARED: &[&str] =
+    &["binary", "development", "encoding", "limits", "logging", "ordered", "testing"];
+
+/// The crates whose `lib.rs` still imports modules of other crates for its own modules to use.
+const WITH_ALIASES: &[&str] = &["cli"];
+
+/// Modules that decide and never act: no runtime, clock, chance, files, or order of a hash map.
 const PURE: &[&str] = &[
-    "types",
+    "base::types",
+    "admin_api",
     "settings",
-    "replica",
+    "replication::replica",
     "metadata::state",
     "metadata::liveness",
     "metadata::ownership",
     "coordinator::group",
     "coordinator::txn",
-    "delivery::state",
+    "broker::delivery::state",
     "tables::commit::rules",
     "tables::iceberg::change",
     "tables::iceberg::retention",
     "schema",
 ];
+
+/// This module reads the settings file, so it is not pure like the rest of its crate.
+const CONFIG: &str = "settings::config";
+
+/// The module through which all others reach the operating system.
+const ENV: &str = "base::env";
 
 /// Paths that only `env` may name, and who else may, with the reason.
 const INTERFACES: &[(&[&str], &[&str])] = &[
@@ -129,24 +106,33 @@ const INTERFACES: &[(&[&str], &[&str])] = &[
     (
         &["std", "fs"],
         &[
-            "env", "config", "cli", "terminal", "torture", "connect", "jq", "security", "bucket",
-            "build",
+            ENV,
+            CONFIG,
+            "cli",
+            "record_commands",
+            "terminal",
+            "torture",
+            "pipelines",
+            "records::jq",
+            "security",
+            "bucket",
+            "node::build",
         ],
     ),
-    (&["tokio", "fs"], &["env", "config", "cli", "terminal"]),
+    (&["tokio", "fs"], &[ENV, CONFIG, "cli", "record_commands", "terminal"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
-    (&["std", "time", "SystemTime"], &["env", "torture"]),
-    (&["tokio", "spawn"], &["env"]),
-    (&["tokio", "task", "spawn"], &["env"]),
-    (&["std", "thread", "spawn"], &["env"]),
-    (&["rand"], &["env"]),
-    (&["std", "os", "linux"], &["env"]),
-    (&["rustix"], &["env"]),
-    (&["libc"], &["env"]),
-    (&["OFlags"], &["env"]),
+    (&["std", "time", "SystemTime"], &[ENV, "torture"]),
+    (&["tokio", "spawn"], &[ENV]),
+    (&["tokio", "task", "spawn"], &[ENV]),
+    (&["std", "thread", "spawn"], &[ENV]),
+    (&["rand"], &[ENV]),
+    (&["std", "os", "linux"], &[ENV]),
+    (&["rustix"], &[ENV]),
+    (&["libc"], &[ENV]),
+    (&["OFlags"], &[ENV]),
 ];
 
-/// What anyone may name behind those doors, because it does the same on Linux and macOS.
+/// What anyone may name below those paths, because it does the same on Linux and macOS.
 const PORTABLE: &[(&str, &str)] = &[
     ("rustix::io", "Errno"),
     ("rustix::event", "poll PollFd PollFlags Timespec"),
@@ -163,7 +149,7 @@ const PORTABLE: &[(&str, &str)] = &[
 const LINUX_ONLY: &[&str] =
     &["/proc/", "/proc\"", "/sys/", "/sys\"", "target_os", "target_vendor", "set_tcp_user_timeout"];
 
-/// Paths that a pure room may not name.
+/// Paths that a pure module may not name.
 const IMPURE: &[&[&str]] = &[
     &["tokio"],
     &["rand"],
@@ -210,38 +196,36 @@ fn starts_with(path: &[String], prefix: &[&str]) -> bool {
     path.len() >= prefix.len() && path.iter().zip(prefix).all(|(have, want)| have == want)
 }
 
-fn dependencies_against_the_layers(source: &Source) -> Vec<String> {
+fn is_below(module: &[String], parents: &[&str]) -> bool {
+    table_row(module, parents.iter().copied()).is_some()
+}
+
+fn forbidden_imports(source: &Source) -> Vec<String> {
     let table_rows = || DEPENDENCIES.iter().map(|(name, _)| *name);
+    let is_shared =
+        |module: &[String]| module.get(1).is_some_and(|top| SHARED.contains(&top.as_str()));
     let Some(from) = table_row(&source.module, table_rows()) else {
-        let module = source.module[0].as_str();
-        if source.test_only
-            || scan::is_crate_of_one_module(module)
-            || SHARED.contains(&module)
-            || ["lib", "main", "build"].contains(&module)
-        {
+        let needs_row = source.module.len() > 1 && is_below(&source.module, LAYERED);
+        if !needs_row || source.test_only || is_shared(&source.module) {
             return Vec::new();
         }
         return vec![format!("{}:1: add this module to the table", source.name)];
     };
     let row = DEPENDENCIES.iter().find(|(name, _)| *name == from).expect("found above").1;
-    let allowed: Vec<&str> = row.split(' ').collect();
+    let allowed: Vec<&str> = row.split_whitespace().collect();
     let mut complaints = Vec::new();
-    let is_flat = scan::FLAT_CRATES.contains(&from);
-    let is_ours = |root: &str| (root == "crate" && !is_flat) || root.starts_with("purlin_");
-    for path in source.paths.iter().filter(|path| is_ours(&path.segments[0])) {
-        let target = &path.segments[1..];
-        let Some(first) = target.first() else { continue };
-        // Macros and the shared modules belong to no room.
-        if !table_rows().any(|name| name == first) && !scan::is_crate_of_one_module(first) {
+    for path in &source.paths {
+        let Some(target) = source.target(path) else { continue };
+        let to = table_row(&target, table_rows());
+        // What has no row in `base` is a macro or a shared module.
+        if is_shared(&target) || (target[0] == "base" && to.is_none()) {
             continue;
         }
         // Tests of any module may draw seeded random numbers.
-        if source.test_only && starts_with(target, &["env", "rng"]) {
+        if source.test_only && starts_with(&target, &["base", "env", "rng"]) {
             continue;
         }
-        let to = table_row(target, table_rows()).unwrap_or(first);
-        let own = to == from || to.starts_with(&format!("{from}::"));
-        if !own && !allowed.contains(&to) && !allowed.contains(&first.as_str()) {
+        if to != Some(from) && !is_below(&target, &allowed) {
             complaints.push(format!(
                 "{}:{}: `{from}` must not import `{}`",
                 source.name,
@@ -265,12 +249,59 @@ fn scanned(folder: &str) -> &'static [Source] {
 fn imports_go_down_only() {
     let mut complaints = Vec::new();
     for source in scanned("src") {
-        complaints.extend(dependencies_against_the_layers(source));
+        complaints.extend(forbidden_imports(source));
     }
     report(
         &complaints,
-        "Imports go down only; the allowed arrows are in the table of tests/lint/tidy/main.rs.",
+        "Imports go down only; the allowed ones are in the table of tests/lint/tidy/main.rs.",
     );
+}
+
+#[test]
+fn the_tables_name_only_modules_that_exist() {
+    let modules: BTreeSet<String> =
+        scanned("src").iter().map(|source| source.module.join("::")).collect();
+    let mut names = [LAYERED, WITH_ALIASES, PURE].concat();
+    for &(name, allowed) in DEPENDENCIES {
+        names.push(name);
+        names.extend(allowed.split_whitespace());
+    }
+    for &(_, users) in INTERFACES {
+        names.extend_from_slice(users);
+    }
+    names.retain(|name| !modules.contains(*name));
+    assert!(names.is_empty(), "these have moved, so their rules check nothing: {names:?}");
+}
+
+/// Finds the paths `crate::NAME` for which `lib.rs` imports the module NAME from another crate.
+fn uses_of_aliases(sources: &[Source]) -> Vec<String> {
+    let modules: BTreeSet<Vec<String>> =
+        sources.iter().map(|source| source.module.clone()).collect();
+    let mut aliases: BTreeSet<Vec<String>> = BTreeSet::new();
+    for lib in sources.iter().filter(|source| source.name.ends_with("/lib.rs")) {
+        for target in lib.paths.iter().filter_map(|path| lib.target(path)) {
+            let alias = vec![lib.module[0].clone(), target[target.len() - 1].clone()];
+            if target[0] != alias[0] && modules.contains(&target) && !modules.contains(&alias) {
+                aliases.insert(alias);
+            }
+        }
+    }
+    let mut complaints = Vec::new();
+    for source in sources.iter().filter(|source| !is_below(&source.module, WITH_ALIASES)) {
+        for path in &source.paths {
+            let Some(mut target) = source.target(path) else { continue };
+            target.truncate(2);
+            if path.segments[0] == "crate" && aliases.contains(&target) {
+                complaints.push(format!("{}:{}: `crate::{}`", source.name, path.line, target[1]));
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn no_crate_has_an_alias_of_another_crates_module() {
+    report(&uses_of_aliases(scanned("src")), "Import these modules from their own crates.");
 }
 
 fn default_log_targets(source: &Source) -> Vec<String> {
@@ -296,14 +327,14 @@ fn no_log_target_names_a_member() {
 }
 
 fn impurities(source: &Source) -> Vec<String> {
-    if table_row(&source.module, PURE.iter().copied()).is_none() || source.test_only {
+    if !is_below(&source.module, PURE) || is_below(&source.module, &[CONFIG]) || source.test_only {
         return Vec::new();
     }
     let mut complaints = Vec::new();
     for path in source.paths.iter().filter(|path| !path.in_test) {
         if IMPURE.iter().any(|prefix| starts_with(&path.segments, prefix)) {
             complaints.push(format!(
-                "{}:{}: a pure room names `{}`; take it as an input instead",
+                "{}:{}: a pure module names `{}`; take it as an input instead",
                 source.name,
                 path.line,
                 path.segments.join("::")
@@ -313,7 +344,7 @@ fn impurities(source: &Source) -> Vec<String> {
     for (ident, line) in source.idents.iter().filter(|(_, line)| !source.is_test_line(*line)) {
         if matches!(ident.as_str(), "HashMap" | "HashSet" | "async" | "await" | "Instant") {
             complaints.push(format!(
-                "{}:{line}: a pure room uses `{ident}`; BTreeMap and plain functions keep it repeatable",
+                "{}:{line}: a pure module uses `{ident}`; BTreeMap and plain functions keep it repeatable",
                 source.name
             ));
         }
@@ -327,39 +358,43 @@ fn pure_modules_are_pure() {
     for source in scanned("src") {
         complaints.extend(impurities(source));
     }
-    report(&complaints, "Pure rooms know no runtime, clock, chance, file, or order of a hash map.");
+    report(
+        &complaints,
+        "Pure modules know no runtime, clock, chance, file, or order of a hash map.",
+    );
 }
 
 fn is_portable(path: &[String]) -> bool {
     PORTABLE.iter().any(|(module, names)| {
         let module: Vec<&str> = module.split("::").collect();
         let name = path.get(module.len());
-        starts_with(path, &module) && name.is_some_and(|name| names.split(' ').any(|it| it == name))
+        starts_with(path, &module)
+            && name.is_some_and(|name| names.split(' ').any(|known| known == name))
     })
 }
 
 fn interfaces(source: &Source) -> Vec<String> {
     let mut complaints = Vec::new();
-    let here = source.module.first().map_or("lib", String::as_str);
     for path in source.paths.iter().filter(|path| !path.in_test && !source.test_only) {
-        for (forbidden, keepers) in INTERFACES {
-            let hit = starts_with(&path.segments, forbidden) && !keepers.contains(&here);
+        for (forbidden, users) in INTERFACES {
+            let hit = starts_with(&path.segments, forbidden) && !is_below(&source.module, users);
             if hit && !is_portable(&path.segments) {
                 complaints.push(format!(
                     "{}:{}: `{}` is named outside {}; go through `env`",
                     source.name,
                     path.line,
                     path.segments.join("::"),
-                    keepers.join(", ")
+                    users.join(", ")
                 ));
             }
         }
     }
+    let is_in_env = is_below(&source.module, &[ENV]);
     for (line, text) in (1..).zip(source.text.lines()) {
-        let is_free = here == "env" || source.test_only || source.is_test_line(line);
+        let is_free = is_in_env || source.test_only || source.is_test_line(line);
         if !is_free
             && !text.trim_start().starts_with("//")
-            && let Some(found) = LINUX_ONLY.iter().find(|it| text.contains(**it))
+            && let Some(found) = LINUX_ONLY.iter().find(|word| text.contains(**word))
         {
             complaints.push(format!(
                 "{}:{line}: `{found}` belongs in `env`, with a fallback",
@@ -452,7 +487,10 @@ fn the_top_directory_holds_what_belongs_there() {
             complaints.push(format!("{name}:1: does not belong in the top directory"));
         }
     }
-    report(&complaints, "The top directory holds sources, tests, deploy, docs and their papers.");
+    report(
+        &complaints,
+        "The top directory holds sources, tests, deploy, docs, the manifest, the licence and the README.",
+    );
 }
 
 /// The targets of `[text](target)` in Markdown, outside fenced code, with their lines.
@@ -522,12 +560,12 @@ fn link_fault(goal: &Path, fragment: &str) -> Option<&'static str> {
 }
 
 #[test]
-fn no_link_in_the_papers_is_dead() {
+fn no_link_in_a_page_is_dead() {
     let mut files = Vec::new();
     files_below(&root(), &mut files);
     let mut complaints = Vec::new();
     for file in files.into_iter().filter(|file| is_markdown(file)) {
-        let text = std::fs::read_to_string(&file).expect("a readable paper");
+        let text = std::fs::read_to_string(&file).expect("a readable page");
         let shown = file.strip_prefix(root()).expect("below the root").display().to_string();
         for (line, target) in links(&text) {
             if target.contains("://") || target.starts_with("mailto:") {
@@ -608,7 +646,7 @@ fn the_largest_files_and_functions_are_shown() {
     assert!(!files.is_empty(), "no sources found under src/");
 }
 
-/// The checks themselves are checked: each is shown a house with the fault in it.
+/// The checks themselves are checked: each is given a source with the fault in it.
 mod faults {
     use super::*;
 
@@ -617,48 +655,67 @@ mod faults {
     }
 
     #[test]
-    fn an_arrow_that_goes_up_is_seen_in_every_spelling() {
+    fn an_import_that_goes_up_is_seen_in_every_spelling() {
+        let replica = "src/core/replication/replica/mod.rs";
         for text in [
-            "use crate::metadata::Handle;",
-            "use crate::{types::Offset, metadata::{Handle}};",
-            "fn f() { crate::metadata::start(); }",
-            "use purlin_storage::bucket::Bucket;",
-            "use super::metadata as m;",
-            "mod inner { use super::super::metadata; }",
-            "macro_rules! m { () => { $crate::metadata::x() } }",
-        ] {
-            let found = dependencies_against_the_layers(&source(
-                "src/core/replication/partition/mod.rs",
-                text,
-            ));
-            assert_eq!(found.len(), 1, "{text}: {found:?}");
-            assert!(found[0].starts_with("src/core/replication/partition/mod.rs:1: "), "{found:?}");
-        }
-        let found = dependencies_against_the_layers(&source(
-            "src/core/metadata/state/topics.rs",
-            "use super::super::image::Image;",
-        ));
-        assert_eq!(found.len(), 1, "{found:?}");
-        for text in [
-            "// crate::metadata\nlet s = \"crate::metadata\";",
-            "use crate::log::Log;",
-            "mod tests { use super::metadata; }",
             "use crate::partition::Table;",
+            "use crate::{replica::Role, partition::{Table}};",
+            "fn f() { crate::partition::start(); }",
+            "use purlin_storage::Log;",
+            "use purlin_base::{types::Offset, env::clock};",
+            "use super::partition as p;",
+            "mod inner { use super::super::partition; }",
+            "macro_rules! m { () => { $crate::partition::x() } }",
         ] {
-            let found = dependencies_against_the_layers(&source(
-                "src/core/replication/partition/mod.rs",
-                text,
-            ));
+            let found = forbidden_imports(&source(replica, text));
+            assert_eq!(found.len(), 1, "{text}: {found:?}");
+            assert!(found[0].starts_with(&format!("{replica}:1: ")), "{found:?}");
+        }
+        for (name, text) in [
+            ("src/core/metadata/state/topics.rs", "use super::super::image::Image;"),
+            ("src/core/settings/topic.rs", "use crate::config::NodeConfig;"),
+            ("src/kafka/broker/delivery/state/mod.rs", "use super::Delivery;"),
+            ("src/core/base/without_a_row.rs", ""),
+        ] {
+            let found = forbidden_imports(&source(name, text));
+            assert_eq!(found.len(), 1, "{name}: {found:?}");
+        }
+        for text in [
+            "// crate::partition\nlet s = \"crate::partition\";",
+            "use purlin_base::{types::Offset, warn};",
+            "mod tests { use super::partition; }",
+            "use crate::{limits::A_MAX, replica::Role};",
+        ] {
+            let found = forbidden_imports(&source(replica, text));
             assert!(found.is_empty(), "{text}: {found:?}");
         }
     }
 
     #[test]
-    fn a_flat_crate_is_one_module() {
-        let found = |text| {
-            dependencies_against_the_layers(&source("src/extensions/http/read/a.rs", text)).len()
+    fn a_file_has_its_crate_and_module_path() {
+        for (name, module) in [
+            ("src/core/admin-api/lib.rs", "admin_api"),
+            ("src/kafka/broker/kafka/mod.rs", "broker::kafka"),
+            ("src/extensions/http/read/a.rs", "http::read::a"),
+            ("src/node/lifecycle.rs", "node::lifecycle"),
+            ("src/main.rs", "purlin"),
+        ] {
+            assert_eq!(source(name, "").module.join("::"), module);
+        }
+    }
+
+    #[test]
+    fn an_alias_is_seen() {
+        let found = |text: &str| {
+            let sources = [
+                source("src/core/base/env/mod.rs", ""),
+                source("src/node/lib.rs", "use purlin_base::env::{self, Clock};"),
+                source("src/node/a.rs", text),
+            ];
+            uses_of_aliases(&sources).len()
         };
-        assert_eq!(["use purlin_net::rpc::Pool;", "use crate::rpc::Own;"].map(found), [1, 0]);
+        assert_eq!(found("use crate::env::Clock; use super::env;"), 2);
+        assert_eq!(found("use purlin_base::env::Clock; use crate::Error;"), 0);
     }
 
     #[test]
@@ -681,7 +738,7 @@ mod faults {
     }
 
     #[test]
-    fn a_second_door_is_seen() {
+    fn a_use_of_the_system_outside_env_is_seen() {
         for text in [
             "fn f() { tokio::spawn(async {}); }",
             "use std::{fs, io};",

@@ -1,7 +1,11 @@
 //! Checks what the members depend on, directly or through each other.
 
 use crate::root;
+use crate::scan::GROUPS;
 use std::collections::BTreeSet;
+
+/// The libraries for object stores and schemas, which only extensions may use.
+const OF_EXTENSIONS: &[&str] = &["object_store", "jsonschema", "prost-reflect", "protox"];
 
 fn manifest(folder: &str) -> toml::Table {
     let path = root().join(folder).join("Cargo.toml");
@@ -13,15 +17,22 @@ fn names(table: &toml::Value) -> BTreeSet<String> {
 }
 
 fn folder_of(member: &str) -> String {
-    let groups = ["", "core/", "kafka/", "extensions/", "tools/"];
-    let mut folders = groups.iter().map(|group| format!("src/{group}{member}"));
+    let grouped = GROUPS.iter().map(|group| format!("src/{group}/{member}"));
+    let mut folders = grouped.chain([format!("src/{member}")]);
     folders.find(|folder| root().join(folder).join("Cargo.toml").exists()).expect(member)
 }
 
 fn dependencies(member: &str) -> BTreeSet<String> {
-    let direct = names(&manifest(&folder_of(member))["dependencies"]);
-    let members = direct.iter().filter_map(|name| name.strip_prefix("purlin-"));
-    members.flat_map(dependencies).chain(direct.iter().cloned()).collect()
+    let mut all = BTreeSet::new();
+    let mut unread = vec![member.to_owned()];
+    while let Some(next) = unread.pop() {
+        for name in names(&manifest(&folder_of(&next))["dependencies"]) {
+            if all.insert(name.clone()) {
+                unread.extend(name.strip_prefix("purlin-").map(str::to_owned));
+            }
+        }
+    }
+    all
 }
 
 fn assert_independent(member: &str, others: &[&str]) {
@@ -30,6 +41,42 @@ fn assert_independent(member: &str, others: &[&str]) {
     for other in others {
         assert!(!all.contains(*other), "purlin-{member} must not depend on {other}");
     }
+}
+
+/// Checks that the members in `src/GROUP` depend only on members of `allowed`, and on none of `libraries`.
+fn assert_group_depends_only_on(group: &str, allowed: &[&str], libraries: &[&str]) {
+    let is_allowed = |member: &str| {
+        let folder = folder_of(member);
+        allowed.iter().any(|other| folder.starts_with(&format!("src/{other}/")))
+    };
+    for entry in std::fs::read_dir(root().join("src").join(group)).expect(group) {
+        let entry = entry.expect("an entry");
+        if !entry.path().is_dir() {
+            continue;
+        }
+        let member = entry.file_name().to_string_lossy().into_owned();
+        let mut forbidden = dependencies(&member);
+        forbidden.retain(|name| match name.strip_prefix("purlin-") {
+            Some(other) => !is_allowed(other),
+            None => libraries.contains(&name.as_str()),
+        });
+        assert!(forbidden.is_empty(), "purlin-{member} must not depend on {forbidden:?}");
+    }
+}
+
+#[test]
+fn core_depends_only_on_core() {
+    assert_group_depends_only_on("core", &["core"], OF_EXTENSIONS);
+}
+
+#[test]
+fn kafka_depends_on_no_extension() {
+    assert_group_depends_only_on("kafka", &["core", "kafka"], OF_EXTENSIONS);
+}
+
+#[test]
+fn extensions_depend_on_neither_the_node_nor_a_tool() {
+    assert_group_depends_only_on("extensions", &["core", "kafka", "extensions"], &[]);
 }
 
 #[test]
@@ -66,6 +113,9 @@ fn packaged_builds_optimise_every_crate_fully() {
     for name in names(&profiles["release"]["package"]) {
         let level = |profile: &str| profiles[profile]["package"].get(&name)?.get("opt-level");
         let level = level("dist").or_else(|| level("release"));
-        assert!(level.is_none_or(|it| it.as_integer() == Some(3)), "profile.dist lacks {name}");
+        assert!(
+            level.is_none_or(|level| level.as_integer() == Some(3)),
+            "profile.dist lacks {name}"
+        );
     }
 }

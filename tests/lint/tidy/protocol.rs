@@ -61,6 +61,7 @@ fn every_rule_has_its_function_and_a_check() {
     {
         files_below(&root().join(folder), &mut files);
     }
+    files.retain(|file| !file.starts_with(root().join("tests/cluster/wire")));
     let tests =
         String::from_iter(files.iter().filter_map(|file| std::fs::read_to_string(file).ok()));
     let exists = |check: &str| caught.contains(check) || tests.contains(&format!("fn {check}("));

@@ -39,7 +39,7 @@ pub struct Function {
 pub struct Source {
     /// Path from the top directory, with forward slashes.
     pub name: String,
-    /// The module path that the file has, without `crate`.
+    /// The file's crate, without `purlin_`, and then its module path.
     pub module: Vec<String>,
     /// The whole text.
     pub text: String,
@@ -91,31 +91,21 @@ fn collect(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
     }
 }
 
-/// Whether `src/NAME` is both a crate and its one module.
-pub fn is_crate_of_one_module(name: &str) -> bool {
-    crate::root().join("src").join(name).join("mod.rs").exists()
-}
+/// The folders in `src` that hold crates. `src/node` is a crate itself.
+pub const GROUPS: &[&str] = &["core", "kafka", "extensions", "tools"];
 
-/// Crates whose files lie directly below `lib.rs`. Each counts as one module, named as the crate is imported.
-pub const FLAT_CRATES: &[&str] = &["purlin_http", "purlin_tables"];
-
+/// The crate and module path of a file in `src`. Any other file gets the names of its folders.
 fn module_of(name: &str) -> Vec<String> {
     let path = name.strip_prefix("src/").unwrap_or(name);
     let path = path.strip_suffix(".rs").unwrap_or(path);
-    let mut module: Vec<String> = path.split('/').map(str::to_owned).collect();
-    let imported = format!("purlin_{}", module[0]);
-    if FLAT_CRATES.contains(&imported.as_str()) {
-        module[0] = imported;
-        module.pop_if(|last| last == "lib");
-    } else if let [member, first, ..] = module.as_slice()
-        && name.starts_with("src/")
-        && (!is_crate_of_one_module(member) || ["lib", "limits"].contains(&first.as_str()))
-    {
+    let mut module: Vec<String> = path.split('/').map(|part| part.replace('-', "_")).collect();
+    if module.len() == 1 {
+        return vec!["purlin".to_owned()];
+    }
+    if GROUPS.contains(&module[0].as_str()) {
         module.remove(0);
     }
-    if module.last().is_some_and(|last| last == "mod") {
-        module.pop();
-    }
+    module.pop_if(|last| last == "mod" || last == "lib");
     module
 }
 
@@ -261,6 +251,16 @@ impl Source {
         self.test_lines.iter().any(|(from, to)| (*from..=*to).contains(&line))
     }
 
+    /// Where a path of this file leads, in the form of `module`. A path outside Purlin gives `None`.
+    pub fn target(&self, path: &NamedPath) -> Option<Vec<String>> {
+        let (root, rest) = path.segments.split_first()?;
+        let member =
+            if root == "crate" { self.module[0].as_str() } else { root.strip_prefix("purlin_")? };
+        let mut target = vec![member.to_owned()];
+        target.extend(rest.iter().filter(|segment| *segment != "self").cloned());
+        Some(target)
+    }
+
     fn text_at(&self, at: usize) -> &str {
         self.tokens.get(at).map_or("", |token| token.text.as_str())
     }
@@ -333,13 +333,12 @@ impl Source {
         let mut found = Vec::new();
         for (_, end, words) in self.attributes() {
             let mut at = self.after_attributes(end + 1);
-            while matches!(self.text_at(at), "pub" | "(" | ")" | "crate" | "super") {
-                at += 1;
+            if self.text_at(at) == "pub" {
+                at = if self.text_at(at + 1) == "(" { self.closing(at + 1) + 1 } else { at + 1 };
             }
             if Self::is_cfg_test(&words) && self.text_at(at) == "mod" && self.text_at(at + 2) == ";"
             {
-                let mut module =
-                    if self.module == ["lib"] { Vec::new() } else { self.module.clone() };
+                let mut module = self.module.clone();
                 module.push(self.text_at(at + 1).to_owned());
                 found.push(module);
             }
@@ -426,10 +425,7 @@ impl Source {
         if first != "super" && first != "self" {
             return segments;
         }
-        let mut base = self.module.clone();
-        if self.module == ["lib"] {
-            base.clear();
-        }
+        let mut base = self.module[1..].to_vec();
         base.extend(open.iter().map(|(name, _)| name.clone()));
         let mut rest = segments.as_slice();
         while let Some((head, tail)) = rest.split_first() {
