@@ -1,4 +1,6 @@
-//! Keeps the cluster's catalog and restore point in the bucket, while this node is its *keeper*:
+//! Keeps the cluster's catalog and restore point in the bucket.
+//!
+//! A node does so while it is the *keeper*:
 //! the controller, unless that is cut off from the bucket.
 //!
 //! Invariants:

@@ -71,9 +71,6 @@ const LAYERED: &[&str] = &["base", "replication", "broker", "records"];
 const SHARED: &[&str] =
     &["binary", "development", "encoding", "limits", "logging", "ordered", "testing"];
 
-/// The crates whose `lib.rs` still imports modules of other crates for its own modules to use.
-const WITH_ALIASES: &[&str] = &["cli"];
-
 /// Modules that decide and never act: no runtime, clock, chance, files, or order of a hash map.
 const PURE: &[&str] = &[
     "base::types",
@@ -261,7 +258,7 @@ fn imports_go_down_only() {
 fn the_tables_name_only_modules_that_exist() {
     let modules: BTreeSet<String> =
         scanned("src").iter().map(|source| source.module.join("::")).collect();
-    let mut names = [LAYERED, WITH_ALIASES, PURE].concat();
+    let mut names = [LAYERED, PURE].concat();
     for &(name, allowed) in DEPENDENCIES {
         names.push(name);
         names.extend(allowed.split_whitespace());
@@ -287,7 +284,7 @@ fn uses_of_aliases(sources: &[Source]) -> Vec<String> {
         }
     }
     let mut complaints = Vec::new();
-    for source in sources.iter().filter(|source| !is_below(&source.module, WITH_ALIASES)) {
+    for source in sources {
         for path in &source.paths {
             let Some(mut target) = source.target(path) else { continue };
             target.truncate(2);

@@ -9,8 +9,9 @@ use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigChange, ConfigEntry, Resource};
 use purlin_metadata::state::configs::ConfigKind;
 use purlin_records::spelling::did_you_mean;
+use purlin_records::spelling::nearest;
 use purlin_settings::ChangeOutcome;
-use purlin_terminal::failure::{Failure, nearest};
+use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
 const ALL: &str = "purlin cluster config get --all, which lists every setting";

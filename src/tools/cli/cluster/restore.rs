@@ -77,7 +77,7 @@ enum Later {
 
 fn time(text: &str) -> Result<TimestampMs, String> {
     let now = SystemClock.now();
-    if text == "now" { Ok(now) } else { purlin_terminal::text::timestamp(text, now) }
+    if text == "now" { Ok(now) } else { purlin_records::time::timestamp(text, now) }
 }
 
 fn topic_name(text: &str) -> Result<String, String> {

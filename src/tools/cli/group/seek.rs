@@ -11,9 +11,9 @@ use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::positions::{PositionReader, partitions_to_reset, skip_ahead};
 use purlin_client_core::admin::{SHARE, TopicPartition};
 use purlin_client_core::{Admin, StartAt, requests};
+use purlin_records::time::start_at;
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
-use purlin_terminal::text::start_at;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -100,7 +100,7 @@ fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> 
 
 /// Reads a duration such as `90d`, as seconds.
 pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, String> {
-    let span_ms = purlin_terminal::text::span_ms(text.trim())
+    let span_ms = purlin_records::time::span_ms(text.trim())
         .ok_or("write a number and a unit, such as 30s, 15m, 24h or 7d")?;
     let min = allowed.start();
     let max_days = allowed.end() / 86_400;

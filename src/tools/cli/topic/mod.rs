@@ -14,9 +14,10 @@ use purlin_client_core::admin::{
 use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Admin, Error};
 use purlin_records::spelling::did_you_mean;
+use purlin_records::spelling::nearest;
 use purlin_settings::Listed;
 use purlin_terminal::connect::{ClusterArgs, block_on};
-use purlin_terminal::failure::{Failure, nearest};
+use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{Output, table};
 use purlin_terminal::units::pair;
 use serde::Serialize;
