@@ -39,7 +39,7 @@ const CLIENT_FRAME_TRUST_BYTES: usize = 1024 * 1024;
 /// Write buffer of one connection of the client.
 const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Names the step in the errors of a login that got no verdict.
+/// Names the step in the errors of a login that was neither accepted nor refused.
 pub const LOGIN: &str = "the login";
 
 /// A node may have thousands of pipes, and their buffers save no system call.
@@ -104,14 +104,14 @@ struct Waiting {
 
 struct Outgoing {
     chunks: Vec<Bytes>,
-    /// Told when the system has the bytes, for requests that get no answer.
+    /// Notified when the system has the bytes, for requests that get no response.
     written: Option<Written>,
 }
 
 /// Whoever waits until a request has left, and the permit that it holds until then.
 type Written = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
-/// A request that was queued; wait for it to get the answer.
+/// A request that was queued; wait for it to get the response.
 #[derive(Debug)]
 #[must_use = "the answer is lost otherwise"]
 pub struct Pending<R> {
@@ -279,7 +279,7 @@ impl Connection {
         (newest >= min.max(*R::VERSIONS.start())).then_some(newest)
     }
 
-    /// Sends a request and waits for its answer, after waiting for room on the connection.
+    /// Sends a request and waits for its response, after waiting for capacity on the connection.
     ///
     /// # Errors
     /// [`Error::Disconnected`], [`Error::Timeout`], [`Error::Protocol`], [`Error::Unsupported`].
@@ -322,7 +322,7 @@ impl Connection {
         Ok(pending)
     }
 
-    /// Sends a request that gets no answer (a produce with `acks=0`): waits until the system has
+    /// Sends a request that gets no response (a produce with `acks=0`): waits until the system has
     /// its bytes.
     ///
     /// # Errors
@@ -388,7 +388,7 @@ impl Connection {
             }
             let correlation_id = open.next_id();
             let chunks = encode(correlation_id);
-            // There is room: the queue has as many places as there are permits.
+            // The queue cannot be full: it has as many slots as there are permits.
             self.0
                 .outgoing
                 .try_send(Outgoing { chunks, written: None })
@@ -417,7 +417,7 @@ impl Connection {
         self.0.shared.disconnected()
     }
 
-    /// Ends the connection, with all that wait for answers on it. Gives the error that they get.
+    /// Ends the connection, with all that wait for responses on it. Gives the error that they get.
     pub(crate) fn give_up(&self, cause: &str) -> Error {
         self.close(cause);
         self.disconnected()
@@ -430,11 +430,11 @@ impl Connection {
 }
 
 impl<R: Request> Pending<R> {
-    /// Waits for the answer.
+    /// Waits for the response.
     ///
     /// # Errors
     /// [`Error::Disconnected`], [`Error::Timeout`] (which also closes the connection: all later
-    /// answers stand behind this one), [`Error::Protocol`].
+    /// responses stand behind this one), [`Error::Protocol`].
     pub async fn wait(self) -> Result<R::Response, Error> {
         let version = self.queued.version;
         let address = self.queued.connection.address().clone();

@@ -95,8 +95,8 @@ impl Coordinator {
         }
     }
 
-    /// Asks once. `code` is what the answer says of the coordinator; after an error, or when the
-    /// coordinator has moved, the next call looks for it anew.
+    /// Sends the request once. `code` is what the response says of the coordinator; after an error,
+    /// or when the coordinator has moved, the next call looks for it anew.
     pub(crate) async fn send_request<R: Request>(
         &self,
         request: &R,
@@ -121,8 +121,8 @@ impl Coordinator {
         response
     }
 
-    /// Asks until there is an answer without an error that may pass, for as long as one request may
-    /// take.
+    /// Retries until there is a response without an error that may pass, for as long as one request
+    /// may take.
     pub async fn call<R: Request>(
         &self,
         what: &str,

@@ -129,7 +129,7 @@ pub enum Error {
         /// What the last attempt met.
         last: String,
     },
-    /// The consumer's patience is at its end: it may be read on from where it stood.
+    /// The consumer's timeout has passed. The caller may read on from the same position.
     #[error("nothing could be read for {:.0} s: {last}", *waited_ms as f64 / 1000.0)]
     Stalled {
         /// For how long.
@@ -258,7 +258,7 @@ impl Error {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Error {
-    /// An error code as the answer to `what`.
+    /// An error code as the response to `what`.
     pub fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
         Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
     }

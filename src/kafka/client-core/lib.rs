@@ -1,9 +1,10 @@
-//! A native Kafka client: producer with or without transactions, consumer alone or in a group, share
-//! consumer, admin.
-//! The commands, `bench` and `torture` stand on it; it speaks to any Kafka broker. `docs/examples` has a
-//! program for each.
+//! This crate is a native client for any Kafka broker.
 //!
-//! Floor 5. It knows the wire (`protocol`) and nothing of how a broker works inside.
+//! It has a producer with or without transactions, a consumer alone or in a group, a share consumer
+//! and an admin client. The commands, `bench` and `torture` use it. `docs/examples` has a program
+//! for each.
+//!
+//! The client knows the wire protocol, and nothing of how a broker works inside.
 //!
 //! Invariants:
 //! - Records of one partition are sent, retried and handed out in order.
@@ -12,7 +13,7 @@
 //!   that is slow stops fetching.
 //! - An error names the address that was tried, how long, and what the broker said.
 //!
-//! Must never: import the broker's rooms, or hold a lock across an await.
+//! The client never imports the broker's crates, and holds no lock across an await.
 
 pub mod address;
 pub mod admin;

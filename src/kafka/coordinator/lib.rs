@@ -1,4 +1,4 @@
-//! The group and transaction coordinators.
+//! This crate coordinates Kafka's groups and transactions.
 //!
 //! State lives in two compacted, replicated topics. The leader of a partition coordinates
 //! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state machines.
@@ -11,14 +11,14 @@
 //! ```
 //!
 //! Invariants:
-//! - An answer leaves only after the records that it rests on, and all before them, are committed.
+//! - A response leaves only after the records that it rests on, and all before them, are committed.
 //! - A shard serves only while this node leads its partition, in the epoch in which it loaded it;
 //!   what it appends is fenced by that epoch.
 //! - A shard whose append failed is thrown away and loaded again: memory never holds what the log
 //!   does not.
 //! - No lock is held across an await.
 //!
-//! Must never: decide about a group or a transaction outside of its state machine.
+//! Only its state machine decides about a group or a transaction.
 
 pub mod admission;
 mod changes;

@@ -30,10 +30,10 @@ const NAMED_MAX: usize = 5;
 /// The replication factor that a warning suggests, given enough nodes.
 const REPLICAS_ADVISED: usize = 3;
 
-/// How long one node, or the controller, may take over its answer.
+/// How long one node, or the controller, may take over its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The whole verdict.
+/// The overall result.
 #[derive(Default, Serialize)]
 pub struct Health {
     pub healthy: bool,
@@ -145,7 +145,7 @@ pub struct Quorum {
     pub(crate) may_fail: usize,
 }
 
-/// What was found out, before it is judged.
+/// What was found out, before it is evaluated.
 pub struct Facts {
     pub cluster: ClusterInfo,
     pub topics: Snapshot,
@@ -386,7 +386,7 @@ fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
     Quorum { voters, alive, majority, may_fail }
 }
 
-/// Only the controller can tell of the group, so without an answer there is none.
+/// Only the controller can report on the group, so without a response there is none.
 pub fn metadata_works(health: &Health) -> bool {
     let majority = |quorum: &Quorum| quorum.alive.len() >= quorum.majority;
     health.controller.is_some() && health.quorum.as_ref().is_some_and(majority)

@@ -11,7 +11,7 @@ const TOPICS_PER_REQUEST: usize = 500;
 
 #[doc(hidden)]
 impl Admin {
-    /// Sends a question as JSON, and returns the answer. Kafka and older releases give none.
+    /// Sends a request as JSON, and returns the response. Kafka and older releases give none.
     pub async fn stop_check(
         &self,
         question: &(impl serde::Serialize + Sync),

@@ -1,4 +1,4 @@
-//! What metadata responses say, kept in a form that is easy to ask.
+//! What metadata responses say, kept in a form that is easy to query.
 
 use super::majority::lacks_quorum;
 use crate::{Address, limits};
@@ -101,14 +101,14 @@ impl Snapshot {
         brokers.find(|(_, broker)| broker.address == *address).map(|(node, _)| *node)
     }
 
-    /// Takes an answer in. `requested` are the topics of the question; `None` means all.
+    /// Takes a response in. `requested` are the topics of the request; `None` means all.
     pub(super) fn absorb(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
         if let Some(id) = &response.cluster_id {
             self.cluster_id = Some(id.to_string());
         }
         self.controller =
             (response.controller_id != NodeId::NONE).then_some(response.controller_id);
-        // An answer without brokers comes from a broker that has only just started.
+        // A response without brokers comes from a broker that has only just started.
         if !response.brokers.is_empty() {
             let broker =
                 |broker: &purlin_base::protocol::messages::metadata::MetadataResponseBroker| {

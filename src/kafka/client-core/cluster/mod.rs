@@ -34,7 +34,7 @@ pub struct ClusterOptions {
     pub bootstrap: Vec<Address>,
     /// What brokers show in their logs and quotas.
     pub client_id: String,
-    /// How long to look for any broker that answers.
+    /// How long to look for any broker that responds.
     pub reach_timeout_ms: u64,
     /// For one connection.
     pub connect_timeout_ms: u64,
@@ -304,7 +304,7 @@ impl Cluster {
             .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
     }
 
-    /// Asks any broker a question that may be repeated, until one answers or time is up.
+    /// Sends any broker a request that may be repeated, until one answers or time is up.
     ///
     /// # Errors
     /// [`Error::Unreachable`], and what asking again cannot help.

@@ -1,4 +1,4 @@
-//! Finding a broker that answers.
+//! Finding a broker that responds.
 
 use super::{Backoff, Cluster};
 use crate::connection::{Connection, LOGIN};
@@ -11,8 +11,8 @@ use purlin_base::protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Milliseconds without an answer after which the client asks other brokers whether the cluster still
-/// counts on the one that it waits for. It then asks again, more often at first.
+/// Milliseconds without a response after which the client asks other brokers whether the cluster
+/// still counts on the one that it waits for. It then asks again, more often at first.
 pub(crate) const CLIENT_SUSPICION_MS: u64 = 1_000;
 
 /// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
@@ -24,7 +24,7 @@ const QUICK_CHECKS: usize = 10;
 
 #[doc(hidden)]
 impl Cluster {
-    /// Some connection that works: the last one that did, or the first broker that answers, of
+    /// Some connection that works: the last one that did, or the first broker that responds, of
     /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
     pub async fn any_connection(&self) -> Result<Connection, Error> {
         let last = self.lock().any.clone();
@@ -88,12 +88,13 @@ impl Cluster {
         state.silent = Some(address.clone());
     }
 
-    /// Waits for a broker's answer as long as the cluster counts on that broker. One that stands still
-    /// keeps its connections open and refuses nothing, while all others know within a second that it is
-    /// gone. `topics` are those whose leader is asked, if the question is one for a leader.
+    /// Waits for a broker's response as long as the cluster counts on that broker. One that stands
+    /// still keeps its connections open and refuses nothing, while all others know within a second
+    /// that it is gone. `topics` are those whose leader is asked, if the question is one for a
+    /// leader.
     ///
     /// # Errors
-    /// Those of the answer; [`Error::Disconnected`] when the broker was given up.
+    /// Those of the response; [`Error::Disconnected`] when the broker was given up.
     pub async fn unless_gone<'a, T>(
         &self,
         connection: &Connection,

@@ -1,4 +1,4 @@
-//! One fetch, and the batches of its answer.
+//! One fetch, and the batches of its response.
 
 use super::partition::Position;
 use super::{Batch, ConsumerOptions, Isolation, PartitionRequest};
@@ -32,7 +32,7 @@ pub(super) struct Part {
     pub(super) outcome: Result<Fetched, Error>,
 }
 
-/// The batches of one partition in one answer.
+/// The batches of one partition in one response.
 #[derive(Debug, Clone)]
 pub(super) struct Fetched {
     pub(super) topic: Arc<str>,
@@ -150,7 +150,7 @@ fn parts(
     FetchResult { throttle_ms, parts }
 }
 
-/// What tells the topics of an answer apart.
+/// What tells the topics of a response apart.
 fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
     if by_id { ("", id) } else { (name, TopicId::ZERO) }
 }
@@ -184,7 +184,7 @@ pub(super) fn fetched(
                 (next_offset, last_epoch) =
                     (Some(header.next_offset().max(one.offset)), header.leader_epoch)
             }
-            // Brokers may cut the last batch short.
+            // Brokers may truncate the last batch.
             Err(BatchError::Truncated { .. }) if next_offset.is_some() => is_truncated = true,
             Err(cause) => {
                 // With batches before it, the error comes when they have been read.

@@ -472,7 +472,8 @@ impl Consumer {
             return Ok(());
         }
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionRequest>> = BTreeMap::new();
-        // Brokers fill an answer in the order of the request, so who was served last goes to its end (KIP-74).
+        // Brokers fill a response in the order of the request, so who was served last goes to its
+        // end (KIP-74).
         let mut positions: Vec<_> = self.positions.iter_mut().collect();
         positions.retain(|(_, position)| !position.is_fetched() && !position.fetching);
         positions.sort_by_key(|(_, position)| position.served);
@@ -564,7 +565,7 @@ impl Consumer {
         }
     }
 
-    /// Goes on after an error that may pass, while patience lasts.
+    /// Goes on after an error that may pass, until the timeout.
     fn bear(&mut self, requested: Option<&[PartitionRequest]>, error: &Error) -> Result<(), Error> {
         if !error.is_retriable() && !matches!(error.code(), Some(code) if fetch::may_pass(code)) {
             return Err(error.clone());
@@ -573,7 +574,7 @@ impl Consumer {
         self.wait_out(requested.map(|one| (one.topic.clone(), one.partition)), error)
     }
 
-    /// Asks again after a while, and who leads; for each of these partitions while patience lasts.
+    /// Retries these partitions after a while, with fresh leaders, each until the timeout.
     fn wait_out(
         &mut self,
         topic_partitions: impl IntoIterator<Item = (Arc<str>, i32)>,

@@ -1,4 +1,4 @@
-//! Offsets by place or time (ListOffsets), asked of the leaders.
+//! Offsets by position or time (ListOffsets), requested from the leaders.
 
 use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
 use crate::Error;

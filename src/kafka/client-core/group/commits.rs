@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(commits.open().keys().copied().collect::<Vec<_>>(), [Q]);
         assert!(commits.is_partial());
         commits.take_on(P, Some(Offset(9)));
-        // The answer to what was sent before.
+        // The response to what was sent before.
         commits.taken(P);
         assert!(commits.is_marked(P, Offset(9)), "what the others committed");
     }

@@ -1,13 +1,14 @@
-//! The member's side of the consumer protocol (KIP-848), as a state machine: time and answers go in,
-//! heartbeats come out.
+//! The member's side of the consumer protocol (KIP-848), as a state machine: time and responses go
+//! in, heartbeats come out.
 //!
 //! Invariants:
-//! - One heartbeat is open at a time. After one whose answer is lost, the next says everything again.
-//! - What the application holds is told to the coordinator only once it is so: a partition counts as
-//!   given up when [`Member::holds`] leaves it out, never before.
+//! - One heartbeat is open at a time. After one whose response is lost, the next says everything
+//!   again.
+//! - What the application holds is reported to the coordinator only once it is so: a partition
+//!   counts as given up when [`Member::holds`] leaves it out, never before.
 //! - A member that was thrown out joins again only when its application has dropped all it held.
 //!
-//! Must never: read a clock, or do I/O.
+//! The state machine never reads a clock or does I/O.
 
 use crate::Error;
 use purlin_base::env::backoff::Backoff;
@@ -73,7 +74,7 @@ enum Stage {
     Refused(Error),
 }
 
-/// A heartbeat that waits for its answer.
+/// A heartbeat that waits for its response.
 #[derive(Debug)]
 struct Open {
     /// What it tells of what the application holds.
@@ -176,7 +177,7 @@ impl Member {
         }
     }
 
-    /// When [`Self::heartbeat`] should be asked again; none while an answer is awaited.
+    /// When [`Self::heartbeat`] should be asked again; none while a response is awaited.
     pub(super) fn due_ms(&self) -> Option<u64> {
         if self.open.is_some() {
             return None;
@@ -201,7 +202,7 @@ impl Member {
         self.reported.as_ref() != Some(&self.held)
     }
 
-    /// The heartbeat that is due, if one is; its answer, or that there is none, must follow.
+    /// The heartbeat that is due, if one is; its response, or that there is none, must follow.
     pub(super) fn heartbeat(&mut self, now_ms: u64) -> Option<ConsumerGroupHeartbeatRequest> {
         if matches!(self.stage, Stage::Joining | Stage::Joined) && now_ms >= self.silence_ends_ms()
         {
@@ -245,7 +246,7 @@ impl Member {
         request.subscribed_topic_regex = self.config.pattern.as_ref().map(Str::from);
     }
 
-    /// Takes the coordinator's answer to the open heartbeat.
+    /// Takes the coordinator's response to the open heartbeat.
     pub(super) fn on_response(&mut self, now_ms: u64, response: &ConsumerGroupHeartbeatResponse) {
         let Some(open) = self.open.take() else { return };
         let code = response.error_code;
@@ -253,7 +254,7 @@ impl Member {
         let error = Error::refused(what, code, response.error_message.as_deref());
         match (&self.stage, code) {
             (Stage::Left | Stage::Refused(_), _) => {}
-            // The answer to what was said before the good-bye counts no more.
+            // The response to what was said before the good-bye counts no more.
             (Stage::Leaving { .. }, _) if !open.leaves => {}
             (_, code) if code.is_retriable() => self.failed(now_ms, error),
             (Stage::Leaving { for_good: true }, _) => self.stage = Stage::Left,
@@ -276,7 +277,7 @@ impl Member {
         }
     }
 
-    /// Notes that the open heartbeat got no answer of the coordinator.
+    /// Notes that the open heartbeat got no response of the coordinator.
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
         self.open = None;
         // Whether it was heard is unknown.

@@ -9,7 +9,7 @@
 //! - A partition is given up in this order: nothing more of it is handed out, what is done with is
 //!   committed, the coordinator is told.
 //!
-//! Must never: hold a lock across an await.
+//! No lock is held across an await.
 
 mod assignee;
 mod commits;

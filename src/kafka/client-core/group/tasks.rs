@@ -214,7 +214,7 @@ async fn take_responses(
             worst = Some(code);
         }
     }
-    // What the answer left out is asked again, after a while.
+    // What the response left out is requested again, after a while.
     let is_done = shared.lock().commits.open().is_empty();
     worst.or_else(|| (!is_done).then_some(ErrorCode::RequestTimedOut))
 }

@@ -317,7 +317,7 @@ impl TopicQueue {
 }
 
 impl PartitionQueue {
-    /// Puts a batch back that is to be sent again, in its place.
+    /// Puts a batch back that is to be sent again, at its position.
     pub(super) fn put_back(&mut self, batch: Batch) {
         let index = self.waiting.iter().position(|other| other.order() > batch.order());
         self.waiting.insert(index.unwrap_or(self.waiting.len()), batch);

@@ -13,8 +13,8 @@ use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A batch's place among those of its partition: its number, and the first of its records when it
-/// was split.
+/// A batch's position among those of its partition: its number, and the first of its records when
+/// it was split.
 pub(super) type Order = (u64, u32);
 
 /// Under which producer id and sequence a batch goes.
@@ -51,7 +51,7 @@ enum Records {
 }
 
 impl Batch {
-    /// An empty batch, with room for so many bytes.
+    /// An empty batch, with capacity for so many bytes.
     pub(super) fn open(number: u64, compression: Compression, capacity_hint: usize) -> Self {
         Self {
             number,
@@ -82,7 +82,7 @@ impl Batch {
         self.count == 0 || self.bytes() + record_bytes <= batch_bytes
     }
 
-    /// Adds a record and says its place.
+    /// Adds a record and returns its index.
     ///
     /// # Panics
     /// When the batch is closed.

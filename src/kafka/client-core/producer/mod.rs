@@ -152,7 +152,8 @@ pub struct Totals {
     pub batch_bytes: u64,
     /// Attempts beyond the first, of any batch.
     pub retries: u64,
-    /// Nanoseconds that it took to pack batches. One task does that, while others wait for room.
+    /// Nanoseconds that it took to pack batches. One task does that, while others wait for
+    /// capacity.
     pub packing_ns: u64,
     /// Why the first of the failed records was given up.
     pub first_error: Option<Error>,

@@ -20,7 +20,7 @@ pub struct Acknowledged {
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub(super) outcome: Arc<Outcome>,
-    /// The record's place in the batch that it was first put into.
+    /// The record's index in the batch that it was first put into.
     pub(super) index: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What a produce answer means for each batch: done, again, in two halves, under a new producer
+//! What a produce response means for each batch: done, again, in two halves, under a new producer
 //! id, or never.
 
 use super::accumulator::State;
@@ -103,7 +103,7 @@ impl Sender {
         outcome
     }
 
-    /// Whether the answer says who leads the partition by now, and how to get there.
+    /// Whether the response says who leads the partition by now, and how to get there.
     fn learns_leader(
         &self,
         sent: &Sent,

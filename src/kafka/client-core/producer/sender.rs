@@ -1,5 +1,5 @@
 //! The task that drains a producer's batches: groups them by leader, keeps a few requests open
-//! per broker, and goes on with whatever each answer asks for.
+//! per broker, and goes on with whatever each response requires.
 
 use super::Acks;
 use super::accumulator::{Accumulator, Identity, PartitionQueue, State};
@@ -145,7 +145,7 @@ impl Sender {
                 fronts.extend(queue.waiting.front().map(|front| (front.order(), topic, partition)));
             }
         }
-        // Oldest first: requests have only so much room, and in any fixed order the last would never get some.
+        // Oldest first: a request's size is limited, and in any fixed order the last would starve.
         fronts.sort_unstable_by_key(|(order, ..)| *order);
         for (_, (name, info), partition) in fronts {
             if !self.transaction_admits(&mut guard, &mut plan, name, partition) {
@@ -306,7 +306,7 @@ impl Sender {
             plan.connect.insert(node);
             return false;
         }
-        // Without an answer there is nothing to pair requests with: one after the other.
+        // Without a response there is nothing to pair requests with: one after the other.
         let requests_max = if options.acks == Acks::None { 1 } else { options.in_flight_max };
         if self.open_requests.get(&node).copied().unwrap_or(0) >= requests_max {
             return false;
@@ -505,7 +505,7 @@ async fn send_only(
     sent: Vec<Sent>,
 ) -> Event {
     let response = connection.send_only(&request, VERSION_BY_NAME_MAX).await;
-    // No answer means: as good as stored.
+    // No response means: as good as stored.
     Event::Responded { node, sent, response: response.map(|()| ProduceResponse::default()) }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// The topic does not take a batch.
 pub(super) struct Refusal {
     pub(super) cause: Error,
-    /// The places of the records at fault, if the broker names them.
+    /// The indexes of the records at fault, if the broker names them.
     pub(super) culprits: Vec<i32>,
 }
 

@@ -1,5 +1,5 @@
-//! A broker of one topic, `t`, whose answers a test decides. What the test leaves open is answered
-//! as a broker would.
+//! A broker of one topic, `t`, whose responses a test decides. What the test leaves open is
+//! answered as a broker would.
 
 use crate::Address;
 use bytes::Bytes;
@@ -39,12 +39,12 @@ impl ReceivedRequest {
         decode_request(&mut self.body, self.version).expect("the client's requests are valid")
     }
 
-    /// An answer to it.
+    /// A response to it.
     pub(super) fn response<R: Request>(&self, response: &R::Response) -> FakeResponse {
         self.response_as::<R>(response, self.version)
     }
 
-    /// An answer in the layout of another version.
+    /// A response in the layout of another version.
     pub(super) fn response_as<R: Request>(
         &self,
         response: &R::Response,
@@ -62,7 +62,7 @@ pub(super) enum FakeResponse {
     Silence,
 }
 
-/// What the usual answers are made of.
+/// What the usual responses are made of.
 #[derive(Clone, Copy)]
 pub(super) struct Usual {
     pub(super) partitions: i32,

@@ -57,7 +57,8 @@ fn serving(responses: Vec<(ErrorCode, Vec<u8>)>, aborted: Vec<AbortedTransaction
     serving_each(USUAL, move |_| responses.next().unwrap_or((ErrorCode::None, Vec::new())), aborted)
 }
 
-/// A broker that asks `next` what is at an offset. Its answers have room for the first partition of a fetch only.
+/// A broker that asks `next` what is at an offset. Its responses hold only the first partition of a
+/// fetch.
 fn serving_each(
     usual: Usual,
     mut next: impl FnMut(Offset) -> (ErrorCode, Vec<u8>) + Send + 'static,
@@ -157,7 +158,7 @@ async fn leaders_that_move_are_followed_and_damage_is_told() {
     assert!(matches!(error, Error::Corrupt { offset: Offset(1), .. }), "{error}");
 }
 
-/// Whoever reads much must not wait for the broker after each answer, nor the broker for them.
+/// Whoever reads much must not wait for the broker after each response, nor the broker for them.
 #[tokio::test]
 async fn the_next_fetch_goes_out_before_what_came_is_read() {
     let (sender, fetches) = std::sync::mpsc::sync_channel(2);

@@ -42,7 +42,7 @@ struct Group {
     /// What the member should have.
     target: Vec<i32>,
     committed: BTreeMap<i32, i64>,
-    /// Answers to heartbeats and commits that come before all others.
+    /// Responses to heartbeats and commits that come before all others.
     errors: Vec<(ApiKey, ErrorCode)>,
     /// The log start offset, for look-ups.
     start: i64,
@@ -322,7 +322,8 @@ async fn partitions_go_after_what_is_done_was_committed() {
 #[tokio::test]
 async fn nothing_is_taken_on_while_the_coordinator_hears_that_it_is_not_held() {
     let group = group(&[0, 1], &[(0, 0), (1, 0)]);
-    // The offsets are known while a heartbeat is open; by its answer partition 1 is somebody else's.
+    // The offsets are known while a heartbeat is open; by its response partition 1 is somebody
+    // else's.
     group.lock().expect("no test panics here").slow =
         vec![(ApiKey::OffsetFetch, vec![0, 1]), (ApiKey::ConsumerGroupHeartbeat, vec![0])];
     let fake = coordinating(&group);

@@ -1,4 +1,4 @@
-//! The client against a broker that answers as a script says.
+//! The client against a broker that responds as a script says.
 
 mod fake;
 mod fetching;

@@ -367,7 +367,7 @@ async fn a_full_buffer_makes_senders_wait_and_is_given_back() {
         linger_ms: 60_000,
         ..ProducerOptions::default()
     };
-    // Far more than the buffer holds, and nothing lingers while somebody waits for room.
+    // Far more than the buffer holds, and nothing lingers while somebody waits for capacity.
     let (producer, _) = send(&fake, tight, 300).await;
     assert_eq!(producer.totals().acknowledged, 300);
     assert_eq!(stored.lock().expect("fine").values, in_order(300));
@@ -378,7 +378,7 @@ async fn the_oldest_batch_goes_first_whatever_its_partition() {
     let (fake, stored) = refusing(Usual { partitions: 3, ..USUAL }, &[]);
     let options = ProducerOptions { idempotence: false, in_flight_max: 1, ..options() };
     let producer = Producer::start(cluster(&fake).await, options).await.expect("starts");
-    // No request has room for two.
+    // No request can hold two.
     let filling = " ".repeat(crate::limits::CLIENT_REQUEST_BYTES_MAX / 2);
     for (number, partition) in [2, 1, 0, 2, 0, 1].into_iter().enumerate() {
         let mut record = ProducerRecord::new(Arc::<str>::from("t"), format!("{number}{filling}"));

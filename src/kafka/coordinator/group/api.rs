@@ -1,4 +1,4 @@
-//! What a shard can be asked, and what it answers. One group to a request: requests that name
+//! The requests and responses of a shard. One group to a request: requests that name
 //! several are taken apart and put together again by the client port.
 
 use crate::machine::Ticket;
@@ -34,7 +34,7 @@ pub struct Caller {
 /// One request.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// Comes back with the answer.
+    /// Comes back with the response.
     pub ticket: Ticket,
     /// Who calls.
     pub caller: Caller,
@@ -94,7 +94,7 @@ pub struct FetchOffsets {
     pub require_stable: bool,
 }
 
-/// The answers, in the order of [`Request`].
+/// The responses, in the order of [`Request`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
     /// To [`Request::JoinGroup`].
@@ -123,7 +123,7 @@ pub enum Response {
     DeleteGroup(DeletedGroup),
 }
 
-/// The answer to a call that no group was asked about.
+/// The response to a call that no group was asked about.
 pub(super) fn no_group(group: &Str) -> ErrorCode {
     if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::GroupIdNotFound }
 }

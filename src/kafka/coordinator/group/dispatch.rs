@@ -26,7 +26,7 @@ const PROTOCOL_REQUIRED_FROM: i16 = 5;
 const SEVERAL_FROM: i16 = 3;
 
 impl Groups {
-    /// Answers JoinGroup; nothing when the answer has to wait for other members.
+    /// Handles JoinGroup; nothing when the response has to wait for other members.
     pub(super) fn join_group(
         &mut self,
         step: &mut Step<'_>,
@@ -58,7 +58,7 @@ impl Groups {
         self.classic().join_classic_group(step, ticket, caller, &request)
     }
 
-    /// Answers LeaveGroup.
+    /// Handles LeaveGroup.
     pub(super) fn leave_group(
         &mut self,
         step: &mut Step<'_>,
@@ -79,7 +79,7 @@ impl Groups {
         }
         let members = self.classic().leave_classic_group(step, &request);
         Response::LeaveGroup(LeaveGroupResponse {
-            // Where there is room for one error only, it is that of the one member.
+            // Where the response holds only one error, it is that of the one member.
             error_code: match members.first() {
                 Some(member) if caller.version < SEVERAL_FROM => member.error_code,
                 _ => ErrorCode::None,
@@ -89,7 +89,7 @@ impl Groups {
         })
     }
 
-    /// Answers Heartbeat.
+    /// Handles Heartbeat.
     pub(super) fn heartbeat(
         &mut self,
         step: &mut Step<'_>,
@@ -111,7 +111,7 @@ impl Groups {
         Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
     }
 
-    /// Answers SyncGroup; nothing when the answer has to wait for the leader.
+    /// Handles SyncGroup; nothing when the response has to wait for the leader.
     pub(super) fn sync_group(
         &mut self,
         step: &mut Step<'_>,
@@ -140,7 +140,7 @@ impl Groups {
         self.classic().sync_classic_group(step, ticket, &name, &request)
     }
 
-    /// Answers DeleteGroups for one group.
+    /// Handles DeleteGroups for one group.
     pub(super) fn delete_group(&mut self, step: &mut Step<'_>, name: &Str) -> Response {
         let error_code = self.try_delete(step, name).err().unwrap_or(ErrorCode::None);
         let group_id = name.clone();

@@ -80,19 +80,19 @@ impl Handover {
             self.unclaimed.remove(&(id, index));
         };
         match request {
-            Request::OffsetCommit(it) => {
-                for topic in &it.topics {
+            Request::OffsetCommit(commit) => {
+                for topic in &commit.topics {
                     let id = id_of(&topic.name).unwrap_or(topic.topic_id);
                     topic.partitions.iter().for_each(|row| claim(id, row.partition_index));
                 }
             }
-            Request::ConsumerGroupHeartbeat(it) => {
-                for topic in it.topic_partitions.iter().flatten() {
+            Request::ConsumerGroupHeartbeat(heartbeat) => {
+                for topic in heartbeat.topic_partitions.iter().flatten() {
                     topic.partitions.iter().for_each(|index| claim(topic.topic_id, *index));
                 }
             }
-            Request::JoinGroup(it) => {
-                for topic in kept(it) {
+            Request::JoinGroup(join) => {
+                for topic in kept(join) {
                     let Some(id) = id_of(&topic.topic) else { continue };
                     topic.partitions.iter().for_each(|index| claim(id, *index));
                 }
@@ -134,7 +134,7 @@ impl Handovers {
         }
     }
 
-    /// Answers in place of a group without members.
+    /// Responds in place of a group without members.
     pub(super) fn intercept(
         &mut self,
         step: &Step<'_>,
@@ -145,19 +145,21 @@ impl Handovers {
     ) -> Option<Response> {
         let now_ms = step.now.monotonic_ms;
         let (group, member, is_arrival) = match request {
-            Request::JoinGroup(it) if it.member_id.is_empty() => {
-                (&it.group_id, &it.member_id, false)
+            Request::JoinGroup(join) if join.member_id.is_empty() => {
+                (&join.group_id, &join.member_id, false)
             }
-            Request::JoinGroup(it) if kept(it).iter().any(|topic| !topic.partitions.is_empty()) => {
-                (&it.group_id, &it.member_id, true)
+            Request::JoinGroup(join)
+                if kept(join).iter().any(|topic| !topic.partitions.is_empty()) =>
+            {
+                (&join.group_id, &join.member_id, true)
             }
-            Request::SyncGroup(it) => (&it.group_id, &it.member_id, true),
-            Request::Heartbeat(it) => (&it.group_id, &it.member_id, true),
-            Request::ConsumerGroupHeartbeat(it) if it.member_epoch >= 0 => {
-                (&it.group_id, &it.member_id, it.member_epoch > 0)
+            Request::SyncGroup(sync) => (&sync.group_id, &sync.member_id, true),
+            Request::Heartbeat(heartbeat) => (&heartbeat.group_id, &heartbeat.member_id, true),
+            Request::ConsumerGroupHeartbeat(heartbeat) if heartbeat.member_epoch >= 0 => {
+                (&heartbeat.group_id, &heartbeat.member_id, heartbeat.member_epoch > 0)
             }
-            Request::OffsetCommit(it) if it.generation_id_or_member_epoch > 0 => {
-                (&it.group_id, &it.member_id, true)
+            Request::OffsetCommit(commit) if commit.generation_id_or_member_epoch > 0 => {
+                (&commit.group_id, &commit.member_id, true)
             }
             Request::JoinGroup(JoinGroupRequest { group_id, member_id, .. })
             | Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest {
@@ -168,9 +170,9 @@ impl Handovers {
                 self.note_revoked(group_id, [member_id]);
                 return None;
             }
-            Request::LeaveGroup(it) => {
-                let listed = it.members.iter().map(|member| &member.member_id);
-                self.note_revoked(&it.group_id, listed.chain([&it.member_id]));
+            Request::LeaveGroup(leave) => {
+                let listed = leave.members.iter().map(|member| &member.member_id);
+                self.note_revoked(&leave.group_id, listed.chain([&leave.member_id]));
                 return None;
             }
             _ => return None,
@@ -201,7 +203,7 @@ impl Handovers {
             return None;
         }
         let has_revoked = !is_arrival
-            || matches!(request, Request::ConsumerGroupHeartbeat(it) if owns_nothing(it));
+            || matches!(request, Request::ConsumerGroupHeartbeat(heartbeat) if owns_nothing(heartbeat));
         handover.note_member(member, has_revoked);
         if is_arrival {
             handover.note_arrival(now_ms, step.topics, request);
@@ -216,10 +218,10 @@ impl Handovers {
             Request::ConsumerGroupHeartbeat(_) if is_arrival && has_revoked => {
                 refuse(ErrorCode::UnknownMemberId)
             }
-            Request::ConsumerGroupHeartbeat(it) if is_arrival => {
+            Request::ConsumerGroupHeartbeat(heartbeat) if is_arrival => {
                 Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
-                    member_id: Some(it.member_id.clone()),
-                    member_epoch: it.member_epoch,
+                    member_id: Some(heartbeat.member_id.clone()),
+                    member_epoch: heartbeat.member_epoch,
                     heartbeat_interval_ms: HEARTBEAT_MS,
                     assignment: Some(MemberAssignment::default()),
                     ..Default::default()
@@ -229,29 +231,29 @@ impl Handovers {
                 error_code: ErrorCode::RebalanceInProgress,
                 ..Default::default()
             }),
-            Request::JoinGroup(it) if is_arrival => Response::JoinGroup(JoinGroupResponse {
+            Request::JoinGroup(join) if is_arrival => Response::JoinGroup(JoinGroupResponse {
                 generation_id: 1,
-                protocol_type: Some(it.protocol_type.clone()),
+                protocol_type: Some(join.protocol_type.clone()),
                 protocol_name: Some(COOPERATIVE.into()),
                 leader: "handover".into(),
-                member_id: it.member_id.clone(),
+                member_id: join.member_id.clone(),
                 ..Default::default()
             }),
-            Request::SyncGroup(it)
-                if it.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE) =>
+            Request::SyncGroup(sync)
+                if sync.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE) =>
             {
                 Response::SyncGroup(SyncGroupResponse {
-                    protocol_type: it.protocol_type.clone(),
-                    protocol_name: it.protocol_name.clone(),
+                    protocol_type: sync.protocol_type.clone(),
+                    protocol_name: sync.protocol_name.clone(),
                     assignment: Assignment::default().to_bytes(0),
                     ..Default::default()
                 })
             }
             Request::SyncGroup(_) | Request::OffsetCommit(_) => return None,
-            Request::JoinGroup(it) => {
+            Request::JoinGroup(join) => {
                 // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading its
                 // old partitions. Its first commit after the handover would then be refused.
-                super::classic::refused(&it.member_id, ErrorCode::NotCoordinator)
+                super::classic::refused(&join.member_id, ErrorCode::NotCoordinator)
             }
             _ => refuse(ErrorCode::CoordinatorLoadInProgress),
         })
@@ -314,12 +316,12 @@ mod tests {
             topics,
             ..Default::default()
         };
-        matches!(script.call(9, Request::OffsetCommit(request)), Some(Response::OffsetCommit(it)) if !it.topics[0].partitions[0].error_code.is_err())
+        matches!(script.call(9, Request::OffsetCommit(request)), Some(Response::OffsetCommit(response)) if !response.topics[0].partitions[0].error_code.is_err())
     }
 
     fn defers_joins(script: &mut Script) -> bool {
         let request = JoinGroupRequest { group_id: "g".into(), ..Default::default() };
-        matches!(script.call(9, Request::JoinGroup(request)), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::NotCoordinator)
+        matches!(script.call(9, Request::JoinGroup(request)), Some(Response::JoinGroup(response)) if response.error_code == ErrorCode::NotCoordinator)
     }
 
     #[test]

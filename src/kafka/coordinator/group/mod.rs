@@ -1,18 +1,19 @@
 //! The rules of consumer groups and committed offsets, for one shard: one partition of
 //! `__consumer_offsets`.
 //!
-//! Pure. [`Groups::handle`], [`Groups::tick`] and [`Groups::topics_changed`] decide: they give the
-//! records that have to be written, and the answers that may go out once those are committed.
-//! [`Groups::replay`] is the only thing that changes what is stored: the same code runs when a
-//! record is written and when it is read back after a failover, so both lead to the same state.
-//! What is not stored (who waits for an answer, when a session ends) begins anew after a failover.
+//! The rules are pure. [`Groups::handle`], [`Groups::tick`] and [`Groups::topics_changed`] decide:
+//! they give the records that have to be written, and the responses that may go out once those are
+//! committed. [`Groups::replay`] is the only thing that changes what is stored: the same code runs
+//! when a record is written and when it is read back after a failover, so both lead to the same
+//! state. What is not stored (who waits for a response, when a session ends) begins anew after a
+//! failover.
 //!
 //! Invariants:
 //! - A record is replayed from the bytes that are written, never from what they were made of.
 //! - Every step is bounded, in records, in bytes and in work ([`crate::limits`]).
-//! - An answer never runs ahead of the records that it rests on: the shell holds both together.
+//! - A response never runs ahead of the records that it rests on: the shell holds both together.
 //!
-//! Must never: read a clock, draw a random number, wait, or look at a file.
+//! The state machine never reads a clock, draws a random number, waits, or does I/O.
 //!
 //! | where | what |
 //! |---|---|
@@ -142,8 +143,8 @@ impl Groups {
             }
             Addition::Member(_) => 0,
             Addition::Update(bytes) => match self.table.groups.get(group) {
-                Some(Group::Classic(it)) => {
-                    bytes.saturating_sub(2 * it.counted_bytes + UPDATE_BYTES_FREE)
+                Some(Group::Classic(classic)) => {
+                    bytes.saturating_sub(2 * classic.counted_bytes + UPDATE_BYTES_FREE)
                 }
                 _ => 0,
             },
@@ -179,7 +180,7 @@ impl Groups {
         uses.iter().any(|(used, max)| *used > max / 4 * 3)
     }
 
-    /// Decides what one request does. Its answer is among the effects, now or in those of a later
+    /// Decides what one request does. Its response is among the effects, now or in those of a later
     /// step.
     pub fn handle(&mut self, now: Now, topics: &dyn Topics, call: Call) -> Effects {
         self.handle_as(now, topics, call, None)

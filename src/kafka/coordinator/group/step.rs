@@ -32,7 +32,7 @@ impl<'a> Step<'a> {
         Self { now, topics, viewer: None, effects: Effects::default(), bytes: 0, has_worked: false }
     }
 
-    /// Answers a call: this one, or one that has waited.
+    /// Responds to a call: this one, or one that has waited.
     pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
         self.effects.responses.push((ticket, response));
     }

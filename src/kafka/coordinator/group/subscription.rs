@@ -114,7 +114,8 @@ mod tests {
             let (read_version, read) = Subscription::parse(&bytes).expect("it is sound");
             assert_eq!((read_version, &read.topics), (version, &subscription.topics));
             assert_eq!(read.generation, if version >= 2 { 7 } else { -1 });
-            // Cut anywhere, it is unknown; the topics are still known if only later fields are cut.
+            // Truncated anywhere, it is unknown; the topics are still known if only later fields
+            // are lost.
             for length in 0..bytes.len() {
                 assert!(Subscription::parse(&bytes.slice(..length)).is_none(), "{length}");
             }

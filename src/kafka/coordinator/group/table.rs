@@ -47,7 +47,7 @@ impl GroupTable {
             && topics.has_mirrored()
     }
 
-    /// Answers ListGroups for this shard. States and types are compared without regard to case.
+    /// Handles ListGroups for this shard. States and types are compared without regard to case.
     pub(super) fn list_groups(&self, request: &ListGroupsRequest) -> Response {
         let suits = |filter: &[Str], value: &str| {
             filter.is_empty() || filter.iter().any(|one| one.trim().eq_ignore_ascii_case(value))

@@ -10,7 +10,7 @@
 //! script.fail_over();                                     // another node loads the shard
 //! ```
 //!
-//! Every step is checked: one answer to a ticket, and no more records than fit one batch.
+//! Every step is checked: one response to a ticket, and no more records than fit one batch.
 //! [`Script::fail_over`] also checks that what is stored leads to the same state however far the log
 //! was compacted. For that, `ClassicGroup::stored` and `ConsumerGroup::stored` give as text all that
 //! has to survive; a group of which nothing is stored gives nothing.
@@ -148,7 +148,7 @@ impl Script {
         self.advance(0);
     }
 
-    /// Calls with a request of that version. The answer is at [`Self::response`], now or later.
+    /// Calls with a request of that version. The response is at [`Self::response`], now or later.
     pub(super) fn send(&mut self, version: i16, request: Request) -> Ticket {
         let caller = Caller {
             version,
@@ -172,19 +172,19 @@ impl Script {
         ticket
     }
 
-    /// Calls, and gives the answer if it is there at once.
+    /// Calls, and gives the response if it is there at once.
     pub(super) fn call(&mut self, version: i16, request: Request) -> Option<Response> {
         let ticket = self.send(version, request);
         self.response(ticket)
     }
 
-    /// The answer to a call, if it was given.
+    /// The response to a call, if it was given.
     pub(super) fn response(&self, ticket: Ticket) -> Option<Response> {
         self.responses.get(&ticket).cloned()
     }
 
-    /// Lets time pass, does everything that becomes due at its time, and gives the answers that came
-    /// of it.
+    /// Lets time pass, does everything that becomes due at its time, and gives the responses that
+    /// came of it.
     pub(super) fn advance(&mut self, by_ms: i64) -> Vec<(Ticket, Response)> {
         let end_ms = self.now.monotonic_ms + by_ms;
         let mut responses = Vec::new();

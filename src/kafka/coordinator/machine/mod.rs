@@ -66,7 +66,7 @@ pub trait Machine: Debug + Send + Sized + 'static {
     }
 }
 
-/// Names a call whose answer may come in a later step.
+/// Names a call whose response may come in a later step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 

@@ -1,6 +1,6 @@
 //! Reads a shard's state back from its partition.
 //!
-//! Invariant: everything that any earlier coordinator may have answered for is read. Those answers
+//! Invariant: everything that any earlier coordinator may have acknowledged is read. Those records
 //! were committed, and a new leader has all that was committed; it waits until it knows that for
 //! certain of its whole log.
 
@@ -24,7 +24,7 @@ pub(crate) enum Error {
     /// The partition says why.
     #[error(transparent)]
     Partition(#[from] partition::Error),
-    /// A mistake of ours, told in the log.
+    /// A bug in Purlin, which is logged.
     #[error("the records could not be replayed")]
     Replay,
     /// A record cannot be decoded.

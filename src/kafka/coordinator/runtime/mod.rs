@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Milliseconds that a request waits for its shard to be loaded, before the client is told to try
-/// again: some old clients take that answer badly, and most shards are there in no time.
+/// again: some old clients take that response badly, and most shards are there in no time.
 const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.

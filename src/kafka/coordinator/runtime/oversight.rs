@@ -1,4 +1,4 @@
-//! Begins and ends shards as leaderships come and go, and tells them of topics that change.
+//! Begins and ends shards as leaderships come and go, and notifies them of topics that change.
 
 use super::Runtime;
 use super::topics::change;

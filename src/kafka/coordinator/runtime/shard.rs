@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - State, append and waiting tickets change together, under one lock; nobody awaits under it.
-//! - What waits for an answer is answered, or told that the shard is over.
+//! - Every waiting request gets its response, or an error when the shard ends.
 //! - While the partition can't commit, nothing is decided that would have to be stored.
 //! - An effect starts after its records are committed, and reports only to the shard that started it.
 
@@ -26,7 +26,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-/// Milliseconds that an answer waits for the records that it rests on (Kafka's
+/// Milliseconds that a response waits for the records that it rests on (Kafka's
 /// `offsets.commit.timeout.ms`).
 const GROUP_COMMIT_MS_MAX: u64 = 5_000;
 /// Milliseconds before a shard that failed is loaded again.
@@ -50,7 +50,7 @@ pub struct Shard<M: Machine> {
     driver: Arc<dyn Driver<M>>,
     state: Mutex<State<M>>,
     phase: watch::Sender<Phase>,
-    /// Told when the next timer may be due earlier than it was, and when the shard is over.
+    /// Notified when the next timer may be due earlier than it was, and when the shard is over.
     retimed: Notify,
     effect_done: Notify,
 }
@@ -82,7 +82,7 @@ struct Serving<M: Machine> {
     machine: M,
     waiting: BTreeMap<Ticket, oneshot::Sender<Reply<M>>>,
     last_ticket: u64,
-    /// The last append. What is answered next rests on it.
+    /// The last append. The next response rests on it.
     written: Option<Appended>,
     /// Since when the partition cannot commit.
     stalled_since_ms: Option<i64>,
@@ -179,7 +179,7 @@ impl<M: Machine> Shard<M> {
         self.effect_done.notified()
     }
 
-    /// Ends the shard. Who waits for an answer looks for the coordinator again.
+    /// Ends the shard. A client that waits for a response looks for the coordinator again.
     pub(crate) fn end(&self) {
         self.over(&mut self.lock(), None);
     }
@@ -303,7 +303,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Tells the state machine of topics that changed.
+    /// Notifies the state machine of topics that changed.
     pub(crate) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return };
@@ -314,7 +314,7 @@ impl<M: Machine> Shard<M> {
         let _ = self.carry_out(&mut state, output, None);
     }
 
-    /// Asks the state machine, and waits for the response and for what it rests on.
+    /// Passes a request to the state machine, and waits for the response and for what it rests on.
     pub async fn call(self: &Arc<Self>, request: M::Request) -> Result<M::Response, Error> {
         let must_be_current = M::access(&request).must_be_current;
         let reply = self.begin(&mut self.lock(), request, None)?;
@@ -443,7 +443,7 @@ impl<M: Machine> Shard<M> {
         let written = serving.written;
         for (ticket, response) in output.responses {
             if let Some(waiting) = serving.waiting.remove(&ticket) {
-                // Whoever asked may have gone.
+                // The caller may have gone.
                 let _ = waiting.send(Reply { response, written, has_written });
             }
         }
@@ -515,8 +515,8 @@ impl<M: Machine> Shard<M> {
     }
 }
 
-/// What an error of the partition means for whoever asked the coordinator (as Kafka has it: too few
-/// replicas and timeouts ask for patience, everything else for another look for the coordinator).
+/// What an error of the partition means for the coordinator's client (as in Kafka, too few
+/// replicas and timeouts mean a retry, and everything else a new lookup of the coordinator).
 pub(crate) fn meaning(error: &partition::Error) -> Error {
     use partition::Error as E;
     match error {

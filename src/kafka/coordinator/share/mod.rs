@@ -1,7 +1,7 @@
 //! The stored delivery state of share groups (KIP-932), in `__share_group_state`.
 //!
 //! State is sharded by group. `share_state` is the pure state machine, `calls` reaches it from any node,
-//! and `admin` combines it with the membership in `coordinator::group`.
+//! and `admin` combines it with the membership in `crate::group`.
 //!
 //! Invariants:
 //! - A share-partition has one owner. A claim, a reset or a deletion fences every earlier token.

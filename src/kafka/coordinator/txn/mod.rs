@@ -5,8 +5,8 @@
 //! Empty, Complete* ─add→ Ongoing ─end, time-out, init→ Prepare* ─markers replicated→ Complete*
 //! ```
 //!
-//! Pure. A step changes the state at once; the runtime holds back responses and markers until the
-//! step's records are committed.
+//! The machine is pure. A step changes the state at once; the runtime holds back responses and
+//! markers until the step's records are committed.
 //!
 //! Invariants:
 //! - A `Prepare*` record is the decision. Nothing but its markers' completion changes that id, and
@@ -14,7 +14,7 @@
 //! - A partition is recorded before any batch of the transaction is appended to it.
 //! - No producer is given epoch 32767, so one more bump is always possible for fencing.
 //!
-//! Must never: read a clock, draw a random number, wait, or look at a file.
+//! The state machine never reads a clock, draws a random number, waits, or does I/O.
 
 mod api;
 mod connections;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 500;
 
-/// Kafka's numbers of the places that set a value. The lowest wins.
+/// Kafka's numbers of the sources that set a value. The lowest wins.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 2;
 const OF_CLUSTER: i8 = 3;
@@ -21,7 +21,7 @@ const OF_RELEASE: i8 = 5;
 #[derive(Debug, Default)]
 struct Layered {
     value: Option<String>,
-    /// Each value that is set somewhere, by precedence: its place, its name there, and itself.
+    /// Each value that is set somewhere, by precedence: its source, its name there, and itself.
     layers: Vec<(i8, String, String)>,
 }
 
@@ -30,7 +30,7 @@ impl Layered {
     fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
         let is_changed =
             |(at, name, _): &&(i8, String, String)| *at == precedence && name == change.name();
-        // Brokers append to what is set in the same place, or else to the release's default.
+        // Brokers append to what is set in the same source, or else to the release's default.
         let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == OF_RELEASE);
         let list = list.map_or("", |(.., value)| value.as_str());
         let given = match change {

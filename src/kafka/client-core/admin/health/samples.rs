@@ -1,4 +1,4 @@
-//! Facts and verdicts for tests.
+//! Facts and results for tests.
 
 use super::*;
 use crate::Address;

@@ -62,7 +62,7 @@ impl Replication {
     }
 }
 
-/// Whether a move would change nothing about how the topic is judged.
+/// Whether a move would change nothing about how the topic is assessed.
 fn is_in_sync(topic: &TopicInfo) -> bool {
     topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
 }

@@ -49,7 +49,7 @@ pub(in crate::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
 }
 
 impl ClassicGroups<'_> {
-    /// Answers JoinGroup for a group that is classic, or none yet. The request was checked.
+    /// Handles JoinGroup for a group that is classic, or none yet. The request was checked.
     pub(in crate::group) fn join_classic_group(
         &mut self,
         step: &mut Step<'_>,
@@ -207,7 +207,7 @@ impl ClassicGroups<'_> {
         let knows_generation = match group.state {
             State::Empty => return Some(refused(id, ErrorCode::UnknownMemberId)),
             State::PreparingRebalance => false,
-            // It may not have got the answer to its first JoinGroup.
+            // It may not have got the response to its first JoinGroup.
             State::CompletingRebalance => is_unchanged,
             // The leader joins again when it wants to assign anew, as for a new topic.
             State::Stable => is_unchanged && !group.is_leader(id),
@@ -237,7 +237,7 @@ impl ClassicGroups<'_> {
         group.update(id, |member| member.rejoin(request, protocols, ticket));
     }
 
-    /// Gives a static member's place to its next life. Requests of the old one are fenced.
+    /// Gives a static member's membership to its next instance. Requests of the old one are fenced.
     fn replace_static_member(
         &mut self,
         step: &mut Step<'_>,

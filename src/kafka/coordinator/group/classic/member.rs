@@ -111,7 +111,7 @@ impl Member {
         own.map(|own| own.metadata.clone()).unwrap_or_default()
     }
 
-    /// Whether it waits for an answer, and so cannot send heartbeats.
+    /// Whether it waits for a response, and so cannot send heartbeats.
     pub(super) fn is_waiting(&self) -> bool {
         self.join.is_some() || self.sync.is_some()
     }

@@ -10,7 +10,7 @@
 //! - Whoever waits is answered: when all have come, when the time is over, or when it is put out.
 //! - What a client can make the shard keep is bounded, for a group and for all of them.
 //!
-//! Must never: look into what members tell each other, but for the topics of consumers.
+//! The coordinator treats members' metadata as opaque, except for the topics of consumers.
 //!
 //! | where | what |
 //! |---|---|
@@ -97,7 +97,7 @@ impl GroupTable {
         matches!(self.groups.get(name), Some(Group::Share(_) | Group::Streams(_)))
     }
 
-    /// Answers DescribeGroups for one group.
+    /// Handles DescribeGroups for one group.
     pub(super) fn describe_group(&self, caller: &Caller, name: &Str) -> Response {
         let described = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.describe(name),

@@ -180,7 +180,7 @@ impl ClassicGroups<'_> {
         group.remove(id);
     }
 
-    /// Answers what a member waits for with an error.
+    /// Fails what a member waits for with an error.
     pub(super) fn respond_to_waiting(
         &mut self,
         step: &mut Step<'_>,

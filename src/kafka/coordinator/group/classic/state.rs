@@ -62,7 +62,7 @@ pub(super) struct Returned {
 /// A classic group, or one that only has offsets.
 ///
 /// Invariants: every static name belongs to one member; all members share a protocol; a member that
-/// waits for an answer does so for one.
+/// waits for a response does so for one.
 #[derive(Debug, Default)]
 pub(in crate::group) struct ClassicGroup {
     /// Where it stands.
@@ -257,7 +257,7 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// Gives a static member a new id. It keeps its place, and its assignment.
+    /// Gives a static member a new id. It keeps its membership, and its assignment.
     pub(super) fn rename(&mut self, id: &str, new_id: &Str) {
         let Some(mut member) = self.members.remove(id) else { return };
         member.is_new = false;
@@ -316,7 +316,7 @@ impl ClassicGroup {
         self.state_time = time;
     }
 
-    /// Takes out members that have not joined. Static ones keep their place.
+    /// Takes out members that have not joined. Static ones stay in the group.
     pub(super) fn remove_absent(&mut self) -> Vec<Str> {
         if self.joining == self.members.len() {
             return Vec::new();
@@ -466,7 +466,7 @@ impl ClassicGroup {
     }
 
     /// Becomes what was stored. Members that are there keep what is not: their other protocols, and
-    /// the answers that they wait for.
+    /// the responses that they wait for.
     pub(super) fn restore(&mut self, value: ClassicGroupValue) {
         #[cfg(test)]
         {

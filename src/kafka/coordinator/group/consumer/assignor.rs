@@ -3,8 +3,8 @@
 //! Pure functions of a [`Problem`]. Both take time in proportion to members, subscriptions and
 //! partitions, give or take a logarithm; members that want the same are looked at as one class.
 //!
-//! Invariant: members, classes and topics are named by their places in the problem, which stays as it
-//! is; so every such index is valid.
+//! Invariant: members, classes and topics are named by their indexes in the problem, which stays as
+//! it is; so every such index is valid.
 
 mod range;
 mod uniform;

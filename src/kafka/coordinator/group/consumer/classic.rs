@@ -2,7 +2,7 @@
 //! beat and leave as ever, and are told by REBALANCE_IN_PROGRESS when there is something new.
 //!
 //! Their epoch is their generation. What they have in their hands they say in the subscription that
-//! comes with a join; what they get they read in the answer to a sync.
+//! comes with a join; what they get they read in the response to a sync.
 
 use super::ConsumerGroups;
 use super::heartbeat::Entry;
@@ -42,7 +42,7 @@ struct Join {
 }
 
 impl ConsumerGroups<'_> {
-    /// Answers JoinGroup for a group in which the broker assigns. The request was checked as far as
+    /// Handles JoinGroup for a group in which the broker assigns. The request was checked as far as
     /// that goes without the group.
     pub(in crate::group) fn join_consumer_group(
         &mut self,
@@ -158,7 +158,7 @@ impl ConsumerGroups<'_> {
         Ok(Join { id, entry, metadata, owned })
     }
 
-    /// Answers SyncGroup for a group in which the broker assigns.
+    /// Handles SyncGroup for a group in which the broker assigns.
     pub(in crate::group) fn sync_consumer_group(
         &mut self,
         step: &mut Step<'_>,
@@ -221,7 +221,7 @@ impl ConsumerGroups<'_> {
         })
     }
 
-    /// Answers Heartbeat for a group in which the broker assigns.
+    /// Handles Heartbeat for a group in which the broker assigns.
     pub(in crate::group) fn heartbeat_consumer_group(
         &mut self,
         step: &mut Step<'_>,
@@ -264,7 +264,7 @@ impl ConsumerGroups<'_> {
         Ok(())
     }
 
-    /// Answers LeaveGroup for a group in which the broker assigns.
+    /// Handles LeaveGroup for a group in which the broker assigns.
     pub(in crate::group) fn leave_consumer_group(
         &mut self,
         step: &mut Step<'_>,

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe, and what else is told of a group.
+//! ConsumerGroupDescribe, and what else is reported of a group.
 
 use super::ConsumerGroups;
 use super::member::Member;
@@ -15,7 +15,7 @@ use purlin_base::protocol::messages::consumer_group_describe::{
 };
 
 impl ConsumerGroups<'_> {
-    /// Answers ConsumerGroupDescribe for one group.
+    /// Handles ConsumerGroupDescribe for one group.
     pub(in crate::group) fn describe_consumer_group(
         &self,
         step: &Step<'_>,

@@ -50,7 +50,7 @@ pub(super) enum Entry {
 }
 
 impl ConsumerGroups<'_> {
-    /// Answers ConsumerGroupHeartbeat.
+    /// Handles ConsumerGroupHeartbeat.
     pub(in crate::group) fn consumer_group_heartbeat(
         &mut self,
         step: &mut Step<'_>,
@@ -120,7 +120,8 @@ impl ConsumerGroups<'_> {
         let session_ms = self.config.consumer_session_ms(step.topics, &name);
         self.start_session(step, &name, &id, session_ms);
 
-        // A member that says everything wants to hear everything: it is new, or has missed an answer.
+        // A member that says everything wants to hear everything: it is new, or has missed a
+        // response.
         let is_full = joins
             || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
@@ -196,7 +197,7 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Whether there is room for one more member, or for what a member wants now.
+    /// Whether there is capacity for one more member, or for what a member wants now.
     pub(super) fn check_capacity(
         &self,
         group: &ConsumerGroup,
@@ -352,7 +353,7 @@ impl ConsumerGroup {
 impl Member {
     /// Whether a member may go on from the epoch that it names.
     ///
-    /// One that did not get its last answer still names the epoch before. It may go on if it has
+    /// One that did not get its last response still names the epoch before. It may go on if it has
     /// nothing that it should not have. One that begins anew has nothing.
     fn check_heartbeat(&self, epoch: i32, owned: Option<&Partitions>) -> Result<(), ErrorCode> {
         let Some(current) = &self.current else {

@@ -28,7 +28,7 @@ pub(super) enum State {
 pub(super) struct Current {
     /// Its epoch; 0 before the first assignment, [`EPOCH_AWAY`] while a static member is away.
     pub(super) epoch: i32,
-    /// The epoch before that: a member that did not get the last answer still names this one.
+    /// The epoch before that: a member that did not get the last response still names this one.
     pub(super) previous_epoch: i32,
     /// Where it is on its way.
     pub(super) state: State,
@@ -107,7 +107,7 @@ pub(super) struct Member {
     pub(super) metadata: MemberValue,
     /// What it should have; nothing before the first assignment.
     pub(super) target: Option<Partitions>,
-    /// What it has; nothing before its first answer.
+    /// What it has; nothing before its first response.
     pub(super) current: Option<Current>,
     /// Whether a record of [`Self::metadata`] is there.
     pub(super) is_known: bool,
@@ -137,7 +137,7 @@ impl Member {
     }
 }
 
-/// Memory that a member's wishes take, roughly.
+/// Memory that a member's subscription takes, roughly.
 pub(super) fn metadata_bytes(metadata: &MemberValue) -> usize {
     const NAME_BYTES: usize = 64;
     let text = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());

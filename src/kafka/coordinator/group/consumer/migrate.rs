@@ -80,8 +80,8 @@ impl ConsumerGroups<'_> {
         Ok(())
     }
 
-    /// Tells members of a classic group that wait for an answer to join again, and ends the group's
-    /// timers.
+    /// Tells members of a classic group that wait for a response to join again, and ends the
+    /// group's timers.
     fn dismiss_classic_members(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(Group::Classic(group)) = self.table.groups.get(name) else { return };
         let error_code = ErrorCode::RebalanceInProgress;

@@ -43,7 +43,7 @@ pub(in crate::group) struct ConsumerGroup {
     holders: BTreeMap<Partition, u32>,
     /// How many members name a topic.
     topics: BTreeMap<Str, u32>,
-    /// Memory that the members' wishes take, roughly.
+    /// Memory that the members' subscriptions take, roughly.
     pub(super) bytes: usize,
 
     // What is not stored.

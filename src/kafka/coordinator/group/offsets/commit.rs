@@ -21,14 +21,14 @@ use purlin_base::types::{LeaderEpoch, ProducerId, TimestampMs};
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
 
-/// The first version that tells of a group that does not exist.
+/// The first version that reports a group that does not exist.
 const GROUP_NOT_FOUND_FROM: i16 = 9;
 
 /// The first version of TxnOffsetCommit with topic ids and the error codes of KIP-848.
 const TXN_BY_ID_FROM: i16 = 6;
 
 impl Groups {
-    /// Answers OffsetCommit or, for a transaction, TxnOffsetCommit.
+    /// Handles OffsetCommit or, for a transaction, TxnOffsetCommit.
     pub(in crate::group) fn commit_offsets(
         &mut self,
         step: &mut Step<'_>,
@@ -213,7 +213,7 @@ impl Groups {
         {
             return ErrorCode::InvalidCommitOffsetSize;
         }
-        // Who has a place already may go on as long as it does not ask for more.
+        // A stored offset may still be replaced, as long as its metadata does not grow.
         if is_full {
             let known = store.get(&key.group, &key.topic, partition);
             if known.is_none_or(|known| known.metadata().len() < metadata.len()) {

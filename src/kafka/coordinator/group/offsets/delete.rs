@@ -17,7 +17,7 @@ use purlin_base::types::PartitionIndex;
 const RECORD_BYTES: usize = 32;
 
 impl GroupTable {
-    /// Answers OffsetDelete.
+    /// Handles OffsetDelete.
     pub(in crate::group) fn delete_offsets(
         &mut self,
         step: &mut Step<'_>,

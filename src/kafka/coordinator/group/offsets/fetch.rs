@@ -21,7 +21,7 @@ use purlin_base::protocol::messages::offset_fetch::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
-/// Bytes that clients left with their offsets, in one answer to OffsetFetch for one group.
+/// Bytes that clients left with their offsets, in one response to OffsetFetch for one group.
 const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Bytes of offsets that an export reads under a shard's lock at a time.
@@ -132,7 +132,7 @@ impl Groups {
 }
 
 impl GroupTable {
-    /// Answers OffsetFetch for one group.
+    /// Handles OffsetFetch for one group.
     pub(in crate::group) fn fetch_offsets(
         &self,
         step: &Step<'_>,
@@ -268,14 +268,14 @@ impl Offsets {
                 topic.partitions.push(budget.row(partition, committed)?);
             }
         }
-        // Who asks by id cannot be told of a topic that has none any more.
+        // A response by topic id cannot name a topic that no longer has one.
         let has_name = |topic: &OffsetFetchGroupTopicResult| !is_by_id || !topic.topic_id.is_zero();
         results.retain(|topic| has_name(topic) && !topic.partitions.is_empty());
         Ok(results)
     }
 }
 
-/// How much an answer may still tell of what clients left with their offsets.
+/// How much a response may still hold of what clients left with their offsets.
 struct MetadataBudget(usize);
 
 impl Default for MetadataBudget {

@@ -25,7 +25,8 @@ const BLOCK_BYTES: usize = OFFSET_BYTES - size_of::<Committed>();
 /// The partitions that share an entry of the map.
 const BLOCK_PARTITIONS: i32 = 64;
 
-/// Bytes that a name takes, roughly, besides its text. Pays for the group that a commit makes, too.
+/// Bytes that a name takes, roughly, besides its text. This covers the group that a commit makes,
+/// too.
 const NAME_BYTES: usize = 512;
 
 /// Who committed an offset.

@@ -90,11 +90,11 @@ impl ShareRecord {
 
     pub(crate) fn encode(&self, group: &Str) -> Encoded {
         let (kind, member, value) = match self {
-            Self::Group(it) => (GROUP, None, value(it.as_ref())),
-            Self::Target(it) => (TARGET, None, value(it.as_ref())),
-            Self::Member(id, it) => (MEMBER, Some(id), value(it.as_ref())),
-            Self::TargetMember(id, it) => (TARGET_MEMBER, Some(id), value(it.as_ref())),
-            Self::CurrentMember(id, it) => (CURRENT_MEMBER, Some(id), value(it.as_ref())),
+            Self::Group(stored) => (GROUP, None, value(stored.as_ref())),
+            Self::Target(stored) => (TARGET, None, value(stored.as_ref())),
+            Self::Member(id, stored) => (MEMBER, Some(id), value(stored.as_ref())),
+            Self::TargetMember(id, stored) => (TARGET_MEMBER, Some(id), value(stored.as_ref())),
+            Self::CurrentMember(id, stored) => (CURRENT_MEMBER, Some(id), value(stored.as_ref())),
         };
         Encoded { key: key(kind, group, member), value }
     }

@@ -20,9 +20,12 @@ pub(super) struct Subscribed {
 /// The new assignment of each member, in the order of `current`.
 pub(super) fn assign(topics: &[Subscribed], current: &[&Assignment]) -> Vec<Assignment> {
     let mut pools: BTreeMap<&[usize], Assignment> = BTreeMap::new();
-    for it in topics.iter().filter(|topic| topic.partition_count > 0 && !topic.members.is_empty()) {
-        let partitions = (0..it.partition_count).map(|index| (it.topic, PartitionIndex(index)));
-        pools.entry(it.members.as_slice()).or_default().extend(partitions);
+    for subscribed in
+        topics.iter().filter(|topic| topic.partition_count > 0 && !topic.members.is_empty())
+    {
+        let partitions =
+            (0..subscribed.partition_count).map(|index| (subscribed.topic, PartitionIndex(index)));
+        pools.entry(subscribed.members.as_slice()).or_default().extend(partitions);
     }
     let mut assigned = vec![Assignment::new(); current.len()];
     for (members, partitions) in pools {

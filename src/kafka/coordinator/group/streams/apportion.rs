@@ -127,7 +127,8 @@ impl<'a> Matching<'a> {
         self.loads[holder] += 1;
     }
 
-    /// Places one task of a stage's remainder. A full holder can take it by passing on that of another stage.
+    /// Assigns one task of a stage's remainder. A full holder can take it by passing on that of
+    /// another stage.
     fn augment(&mut self, first: usize) {
         // For each stage that was reached, the cell that would replace its task in that holder.
         let mut replaced_by: BTreeMap<usize, Cell> = BTreeMap::new();

@@ -82,19 +82,19 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
         standby_tasks: to_wire(tasks, Role::Standby),
         ..Default::default()
     };
-    let it = member.metadata.clone();
+    let metadata = member.metadata.clone();
     let [task_offsets, task_end_offsets] = member.offsets.clone();
     DescribedStreamsMember {
         member_id: id.clone(),
         member_epoch: member.current.epoch,
-        instance_id: it.instance,
-        rack_id: it.rack,
-        client_id: it.client_id,
-        client_host: it.client_host,
-        topology_epoch: it.topology_epoch,
-        process_id: it.process,
-        user_endpoint: it.endpoint,
-        client_tags: it.tags,
+        instance_id: metadata.instance,
+        rack_id: metadata.rack,
+        client_id: metadata.client_id,
+        client_host: metadata.client_host,
+        topology_epoch: metadata.topology_epoch,
+        process_id: metadata.process,
+        user_endpoint: metadata.endpoint,
+        client_tags: metadata.tags,
         task_offsets,
         task_end_offsets,
         assignment: by_role(&member.current.assigned),

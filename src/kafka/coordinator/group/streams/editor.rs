@@ -79,9 +79,10 @@ impl<'a, 's> Editor<'a, 's> {
     pub(super) fn time_session(&mut self, id: &Str) {
         let timer = Timer::Session { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id) {
-            Some(it) => self
-                .timers
-                .set(timer, self.step.now.monotonic_ms + i64::from(it.metadata.session_timeout_ms)),
+            Some(member) => self.timers.set(
+                timer,
+                self.step.now.monotonic_ms + i64::from(member.metadata.session_timeout_ms),
+            ),
             None => self.timers.clear(&timer),
         }
     }
@@ -89,9 +90,9 @@ impl<'a, 's> Editor<'a, 's> {
     pub(super) fn time_revocation(&mut self, id: &Str) {
         let timer = Timer::Rebalance { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id).filter(|member| !member.current.revoking.is_empty()) {
-            Some(it) => self.timers.set(
+            Some(member) => self.timers.set(
                 timer,
-                self.step.now.monotonic_ms + i64::from(it.metadata.rebalance_timeout_ms),
+                self.step.now.monotonic_ms + i64::from(member.metadata.rebalance_timeout_ms),
             ),
             None => self.timers.clear(&timer),
         }

@@ -96,9 +96,9 @@ impl Thread {
 
     fn beat(&mut self, script: &mut Script) {
         match self.send(script, self.epoch) {
-            Ok(it) => {
-                self.epoch = it.member_epoch;
-                if let Some((active, standby)) = it.active_tasks.zip(it.standby_tasks) {
+            Ok(response) => {
+                self.epoch = response.member_epoch;
+                if let Some((active, standby)) = response.active_tasks.zip(response.standby_tasks) {
                     self.reported = from_wire(&active, &standby);
                 }
                 // It takes tasks at once, and stops running them later.
@@ -283,7 +283,7 @@ fn offsets_outlast_changes_of_type_and_compaction() {
         assert_eq!(thread.commit(&mut script, thread.epoch, round), ErrorCode::None);
         script.fail_over();
         assert!(
-            matches!(script.call(3, Request::JoinGroup(join.clone())), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::InconsistentGroupProtocol)
+            matches!(script.call(3, Request::JoinGroup(join.clone())), Some(Response::JoinGroup(response)) if response.error_code == ErrorCode::InconsistentGroupProtocol)
         );
         thread.send(&mut script, -1).unwrap();
         script.send(3, Request::JoinGroup(join.clone()));

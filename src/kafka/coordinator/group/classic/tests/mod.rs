@@ -187,7 +187,7 @@ impl GroupFixture {
     }
 
     /// Lets these join (again), lets the time to join pass if need be, and has the leader assign
-    /// each member its place in the list. Gives what each was told; the leader comes first.
+    /// each member its index in the list. Gives what each was told; the leader comes first.
     fn settle(&mut self, requests: Vec<JoinGroupRequest>) -> Vec<JoinGroupResponse> {
         let tickets: Vec<Ticket> = requests.into_iter().map(|one| self.join(9, one)).collect();
         while self.joined(tickets[0]).is_none() {

@@ -6,8 +6,8 @@ fn ids(joined: &[JoinGroupResponse]) -> Vec<Str> {
     joined.iter().map(|joined| joined.member_id.clone()).collect()
 }
 
-/// compat-traps 7, static: who comes back under its name takes its old place and assignment, and
-/// disturbs nobody. That survives a failover.
+/// compat-traps 7, static: who comes back under its name takes its old membership and assignment,
+/// and disturbs nobody. That survives a failover.
 #[test]
 fn trap_7_static_replacement() {
     let mut fixture = GroupFixture::default();

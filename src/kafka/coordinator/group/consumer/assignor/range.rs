@@ -1,7 +1,7 @@
-//! The `range` assignor: each topic is cut into as many ranges as it has subscribers, in the order
-//! of the members. Topics with the same subscribers and as many partitions are cut alike, so that a
-//! member gets the same partition numbers of each. Static members come first, by their names: one
-//! that restarts gets what it had.
+//! The `range` assignor: each topic is split into as many ranges as it has subscribers, in the
+//! order of the members. Topics with the same subscribers and as many partitions are split alike,
+//! so that a member gets the same partition numbers of each. Static members come first, by their
+//! names: one that restarts gets what it had.
 
 use super::Problem;
 use crate::group::consumer::partitions::Partitions;

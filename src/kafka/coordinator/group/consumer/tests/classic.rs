@@ -192,7 +192,7 @@ impl Classic {
         self.phase = Phase::Join;
     }
 
-    /// Looks at answers, and does what a client does next.
+    /// Looks at responses, and does what a client does next.
     pub(super) fn turn(&mut self, script: &mut Script) {
         match self.phase.clone() {
             Phase::Join => self.join(script),
@@ -222,7 +222,7 @@ impl Classic {
         }
     }
 
-    /// The answers that it waits for are lost, as after a failover: it asks again.
+    /// The responses that it waits for are lost, as after a failover: it asks again.
     pub(super) fn lose_responses(&mut self) {
         if !matches!(self.phase, Phase::Settled) {
             self.phase = Phase::Join;

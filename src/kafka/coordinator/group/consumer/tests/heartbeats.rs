@@ -146,12 +146,12 @@ fn trap_8_epochs_a_lost_answer_does_not_fence() {
     let mut script = Script::default();
     let t = script.create_topic("t", 2);
     script.beat(join("a", &["t"]));
-    // The first answer is lost: the client joins again.
+    // The first response is lost: the client joins again.
     let again = script.beat(join("a", &["t"]));
     assert_eq!((again.member_epoch, numbers(&again.assignment.expect("full"))), (1, vec![0, 1]));
     script.create_topic("t", 3);
     assert_eq!(script.beat(beat("a", 1)).member_epoch, 2);
-    // That answer is lost as well.
+    // That response is lost as well.
     assert_eq!(script.refused(beat("a", 1)), ErrorCode::FencedMemberEpoch);
     let more = owning(beat("a", 1), &[(t, &[0, 7])]);
     assert_eq!(script.refused(more), ErrorCode::FencedMemberEpoch);
@@ -221,7 +221,7 @@ fn trap_8_response_has_the_assignment_when_it_matters() {
     let t = script.create_topic("t", 2);
     assert!(script.beat(join("a", &["t"])).assignment.is_some());
     assert_eq!(script.beat(owning(beat("a", 1), &[(t, &[0, 1])])).assignment, None);
-    // All that a full heartbeat says: the client has missed an answer.
+    // All that a full heartbeat says: the client has missed a response.
     let full = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..join("a", &["t"]) };
     let full = script.beat(owning(full, &[(t, &[0, 1])]));
     assert_eq!(numbers(&full.assignment.expect("in full")), [0, 1]);

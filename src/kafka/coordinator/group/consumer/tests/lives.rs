@@ -1,7 +1,7 @@
-//! Random lives: members of both protocols join, leave, stall, lose answers and come back too late,
-//! topics come and grow, the shard fails over, sometimes without what was not committed. Whatever
-//! happens, no partition is in the hands of two members, no acknowledged offset goes back, and when all
-//! is calm every partition has an owner.
+//! Random lives: members of both protocols join, leave, stall, lose responses and come back too
+//! late, topics come and grow, the shard fails over, sometimes without what was not committed.
+//! Whatever happens, no partition is in the hands of two members, no acknowledged offset goes back,
+//! and when all is calm every partition has an owner.
 
 use super::classic::Classic;
 use super::reading::{Reader, Reading};

@@ -46,7 +46,7 @@ impl Reading {
             let outdated =
                 before.filter(|before| before.generation_id_or_member_epoch != reader.epoch);
             self.late.extend(outdated);
-            // Its answer may get lost, or the commit itself may come late.
+            // Its response may get lost, or the commit itself may come late.
             if dice.chance(80) && commit(script, request.clone()) && dice.chance(80) {
                 self.acknowledge(&request);
             }
