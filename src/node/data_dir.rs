@@ -361,7 +361,7 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
     Ok(there(META_PROPERTIES)? && !there(INITIALISING)? && !there(JOINING)?)
 }
 
-/// Whether a directory has its ids. In doubt it has.
+/// Whether a directory has its ids. It counts as having them if that cannot be read.
 pub(super) fn has_identity(root: &Path) -> bool {
     RealDisk.exists(&root.join(META_PROPERTIES)).unwrap_or(true)
 }

@@ -1,4 +1,4 @@
-//! Assembles the other crates into one running node.
+//! This crate assembles the other crates into one running node.
 //!
 //! The metadata decides which partitions this node holds, `replicas` makes them so, and the
 //! listeners serve them. Each folder uses only those below it in this map:

@@ -148,7 +148,7 @@ fn obstacle(volume: &Path) -> Option<String> {
     })
 }
 
-/// Whether a volume at a place that no image defines holds a broker's data, or waits for it.
+/// Whether a volume at a path that no image defines holds a broker's data, or waits for it.
 fn seems_meant_for_data(volume: &Path) -> bool {
     let path = volume.to_string_lossy();
     let is_named_so =

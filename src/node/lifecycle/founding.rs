@@ -5,7 +5,7 @@
 //! with seeds founds a cluster only once a majority of them, itself included, say that they have none.
 //! Any such majority would include a member of an earlier cluster.
 //!
-//! Must never: take silence for an answer, or touch the data directory.
+//! This module never takes silence for a response, and never touches the data directory.
 
 use crate::Error;
 use crate::membership::join::{PAUSE, other_protocol, query_affiliation};

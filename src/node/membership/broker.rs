@@ -244,7 +244,7 @@ impl Broker {
 
     /// Tells the controller over and over that this node lives, until the shutdown.
     pub(crate) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
-        // An answer that takes longer than some intervals is not worth waiting for.
+        // A response that takes longer than some intervals is not worth waiting for.
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             let response =

@@ -2,7 +2,8 @@
 //!
 //! A reading is kept as the other node's time when this node's elapsed time was zero, its *origin*.
 //! A jump of the own wall clock therefore shows at once, without another call. The others may have
-//! jumped too, as when their host has slept, so the readings are in doubt until one is taken again.
+//! jumped too, as when their host has slept, so the readings are unverified until one is taken
+//! again.
 //!
 //! Invariant: with one wrong clock, no stamp is early, and nothing expires early. A node uses the
 //! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
@@ -78,7 +79,7 @@ struct Readings {
     empty_at_ms: Option<i64>,
     /// The own origin at the latest reading.
     own_origin_ms: i64,
-    /// When a jump was noticed that put the readings in doubt.
+    /// When a jump was noticed that made the readings unverified.
     unverified_since_ms: Option<i64>,
 }
 
@@ -131,8 +132,8 @@ impl Readings {
             .then_some(jump_ms)
     }
 
-    /// Follows the own clock, and returns whether that has newly put the readings in doubt. A jump
-    /// to the others' time is a correction, and raises none.
+    /// Follows the own clock, and returns whether that has newly made the readings unverified. A
+    /// jump to the others' time is a correction, and does not.
     fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
         let is_unverified = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
         let before = self.unverified_since_ms;
@@ -251,7 +252,7 @@ impl CheckedClock {
         let (readings, origin_ms) = self.followed();
         let is_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
             ClockStatus::Trusted | ClockStatus::Wrong { .. } => true,
-            // Readings that are in doubt still bound the time.
+            // Readings that are unverified still bound the time.
             ClockStatus::Pending => !readings.by_node.is_empty(),
             ClockStatus::Unverified => false,
         };

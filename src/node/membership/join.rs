@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 /// Between two rounds over the seeds.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
-/// How long one seed may take over its answer.
+/// How long one seed may take over its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a new node treats its seeds.
@@ -218,7 +218,7 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
         Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
             return JoinAttempt::Never(other_protocol(&error, ours_is_older));
         }
-        // The answer's version is newer than what this release knows.
+        // The response's version is newer than what this release knows.
         Err(error @ purlin_rpc::Error::Version { .. }) => {
             return JoinAttempt::Never(other_protocol(&error, true));
         }
@@ -240,7 +240,7 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
     }
 }
 
-/// Whether one of these seeds waits to found a cluster, for which it may need the answer of `own`.
+/// Whether one of these seeds waits to found a cluster, for which it may need a response of `own`.
 async fn is_founding_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
     let responses = join_all(seeds.iter().map(|seed| query_affiliation(own, seed))).await;
     responses

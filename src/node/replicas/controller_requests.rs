@@ -2,10 +2,10 @@
 //! whose storage failed. Gathered, and proposed in batches.
 //!
 //! Invariants:
-//! - At most one batch is under way, so the wishes of a partition are proposed in order.
-//! - A wish that was refused for certain is handed back to its partition. One whose fate is unknown
-//!   is proposed again as it was: the leader counts with the union meanwhile, and if the change did
-//!   happen, the newer partition epoch refuses the repetition.
+//! - At most one batch is under way, so the proposals of a partition are sent in order.
+//! - A proposal that was refused for certain is handed back to its partition. One whose fate is
+//!   unknown is proposed again as it was: the leader counts with the union meanwhile, and if the
+//!   change did happen, the newer partition epoch refuses the repetition.
 
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 type PartitionId = (TopicId, PartitionIndex);
 
-/// The wishes that wait.
+/// The proposals that wait for the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerRequests {
     waiting: Mutex<Waiting>,
@@ -46,7 +46,7 @@ pub(crate) struct ControllerRequests {
     pub(crate) commits: super::commits::Wanted,
 }
 
-/// Bounded by the partitions of this node: a newer wish replaces the older one.
+/// Bounded by the partitions of this node: a newer proposal replaces the older one.
 #[derive(Debug, Default)]
 struct Waiting {
     isr: BTreeMap<PartitionId, IsrProposal>,
@@ -54,9 +54,9 @@ struct Waiting {
     failed: BTreeSet<PartitionId>,
     /// Replicas that lack records which they once had on disk.
     lost: BTreeSet<PartitionId>,
-    /// Replicas that failed and were not opened again. Of those nothing milder is told.
+    /// Replicas that failed and were not opened again. Nothing milder is reported of them.
     out: BTreeSet<PartitionId>,
-    /// What is being told of both. Asked again until it is answered.
+    /// The replicas that are being reported. The request is repeated until it gets a response.
     reporting: BTreeSet<PartitionId>,
 }
 
@@ -167,7 +167,7 @@ impl ControllerRequests {
     /// [`Self::completed`].
     pub(crate) fn requests(&self) -> Vec<Request> {
         let Batch { isr, failed, lost } = self.take();
-        // Failures first: they move leaderships, which settles the wishes of those partitions.
+        // Failures first: they move leaderships, which settles the proposals of those partitions.
         [(failed, false), (lost, true)]
             .into_iter()
             .filter(|(partition_ids, _)| !partition_ids.is_empty())
@@ -196,7 +196,7 @@ impl ControllerRequests {
         }
     }
 
-    /// Puts wishes back, unless their partition has a newer one by now.
+    /// Puts proposals back, unless their partition has a newer one by now.
     fn put_back(&self, proposals: Vec<(PartitionId, IsrProposal)>) {
         let mut waiting = self.waiting.lock();
         for (partition_id, proposal) in proposals {
@@ -209,7 +209,7 @@ impl ControllerRequests {
         waiting.isr.is_empty() && waiting.failed.is_empty() && waiting.lost.is_empty()
     }
 
-    /// These were told, but for those that have to be told again.
+    /// These were reported, except those that have to be reported again.
     fn reported(&self, partition_ids: &[PartitionId], usable: bool, again: Vec<PartitionId>) {
         {
             let mut waiting = self.waiting.lock();
@@ -372,7 +372,7 @@ fn change(
     }
 }
 
-/// What has to be told again. Said twice it changes nothing more.
+/// What has to be reported again. Said twice it changes nothing more.
 fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<PartitionId> {
     let results = match fate {
         Fate::Responded(Response::ReplicasFailed(results)) => results,

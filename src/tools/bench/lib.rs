@@ -1,4 +1,4 @@
-//! Measures any broker that speaks the Kafka protocol, as its clients see it.
+//! This crate measures any broker that speaks the Kafka protocol, as its clients see it.
 //!
 //! | where | what |
 //! |---|---|
@@ -14,7 +14,7 @@
 //!   charged with all that waited.
 //! - A run that says more about the client or the machine than about the brokers says so.
 //!
-//! Must never: know how a broker works inside.
+//! This crate knows nothing of how a broker works inside.
 
 mod error;
 mod meter;

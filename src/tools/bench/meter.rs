@@ -165,7 +165,7 @@ impl Meter {
         self.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A writer waited so long: for a record to be due, or for room for it.
+    /// A writer waited so long: for a record to be due, or for capacity to send it.
     pub(super) fn waited_to_send(&self, ns: u64) {
         self.send_wait_ns.fetch_add(ns, Ordering::Relaxed);
     }

@@ -35,7 +35,7 @@ struct Pace {
 pub(super) struct Writers {
     producers: Vec<Arc<Producer>>,
     threads: Vec<JoinHandle<()>>,
-    /// Those that take the times, each until the last answer.
+    /// Those that take the times, each until the last response.
     timers: Vec<Task<Option<()>>>,
     trigger: Arc<Trigger>,
     /// Why a record was not taken at all.

@@ -1,4 +1,4 @@
-//! The command line: one file per command.
+//! This crate is the `purlin` command line.
 //!
 //! A command reads its flags, calls the other crates, and prints what they return.
 //!
@@ -7,7 +7,7 @@
 //! - Results go to stdout, everything else to stderr; stdout into a closed pipe ends quietly.
 //! - An error names its cause and the next thing to try.
 //!
-//! Must never: decide anything that another command, test or client would have to repeat.
+//! This crate decides nothing that another command, test or client would have to repeat.
 
 mod acl;
 mod cluster;

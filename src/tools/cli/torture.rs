@@ -255,13 +255,13 @@ pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
     };
     match done {
         Err(usage @ Failure::Usage(_)) => Err(usage),
-        // Whatever else went wrong is no verdict on the cluster.
+        // Whatever else went wrong says nothing about the cluster.
         Err(failure) => Ok(inconclusive(&failure)),
         Ok(code) => Ok(code),
     }
 }
 
-/// Judges a saved history.
+/// Checks a saved history.
 fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     let shown = path.display();
     let is_history = |other: &Path| {
@@ -342,7 +342,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     Ok(code_of(&checked))
 }
 
-/// A run without a judgement is no verdict on the cluster.
+/// A run without check results says nothing about the cluster.
 fn inconclusive(failure: &Failure) -> u8 {
     failure.report();
     INCONCLUSIVE

@@ -1,4 +1,4 @@
-//! The commands that handle records: `produce`, `consume`, `bench` and `log`.
+//! This crate holds the commands that handle records: `produce`, `consume`, `bench` and `log`.
 //!
 //! They have a crate of their own so that a release build need not optimise the other commands.
 //! The rules of `purlin_cli` apply.

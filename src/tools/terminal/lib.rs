@@ -1,7 +1,6 @@
-//! The commands that handle records, and what all commands share: connections, output and failures.
+//! This crate holds what all commands share: connections, output and failures.
 //!
-//! They have a crate of their own so that a release build need not optimise the other commands.
-//! The rules of `cli` apply.
+//! The rules of `purlin_cli` apply.
 
 pub mod client_file;
 pub mod command_config;

@@ -1,4 +1,4 @@
-//! Measures how long the run waits for a CPU. `check::starvation` judges the samples.
+//! Measures how long the run waits for a CPU. `check::starvation` checks the samples.
 //!
 //! A thread of its own sleeps and then computes briefly. It takes no lock and makes no request
 //! while it measures, so a cluster that hangs cannot delay it. It needs the computation because

@@ -1,6 +1,6 @@
-//! Tests a cluster under faults, in the style of Jepsen.
+//! This crate tests a cluster under faults, in the style of Jepsen.
 //!
-//! [`run`] starts the cluster, drives it, breaks and mends it, reads everything back, judges and
+//! [`run`] starts the cluster, drives it, breaks and mends it, reads everything back, checks and
 //! writes the report.
 //!
 //! | where | what |
@@ -20,10 +20,10 @@
 //! | [`report`], `page` | the summary, and the HTML report |
 //!
 //! Invariants:
-//! - `history` and `check` know nothing of clusters: they judge any history of that form.
+//! - `history` and `check` know nothing of clusters: they check any history of that form.
 //! - Every run says how to repeat it.
 //!
-//! Must never: touch anything outside of its own directory, namespaces and topics.
+//! A run never touches anything outside of its own directory, namespaces and topics.
 
 mod chance;
 pub mod check;
@@ -79,7 +79,7 @@ use workload::state::{self, State, Swarm, Tools};
 use workload::tier::Tiering;
 use workload::{Load, REPLICAS, World};
 
-/// Why a run did not come to a judgement.
+/// Why a run produced no check results.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The machine, or a node that does not start.
@@ -115,7 +115,7 @@ pub struct Options {
     pub target: Target,
     /// The program that the nodes run, instead of this one.
     pub binary: Option<PathBuf>,
-    /// How clients connect to a standing cluster.
+    /// How clients connect to an existing cluster.
     pub security: purlin_client_core::Security,
     /// Whether the run's own cluster is secure.
     pub is_secure: bool,
@@ -175,10 +175,10 @@ const IMPATIENT: [&str; 4] = [
 ];
 
 /// Runs all of it. `progress` hears of each step, for people. When `stop` begins, the faults and the load end
-/// early, and what there is is judged. Also returns [`check::rare_states`].
+/// early, and what there is is checked. Also returns [`check::rare_states`].
 ///
 /// # Errors
-/// When there is nothing to judge. What is wrong with the cluster is in the verdict.
+/// When there is nothing to check. What is wrong with the cluster is in the results.
 pub fn run<'a>(
     options: &'a Options,
     stop: Shutdown,
@@ -282,7 +282,7 @@ async fn run_unboxed(
 
     drop(cpu_probe);
     let ops = recorder.take();
-    // First of all: whatever goes wrong from here on, it can be judged again.
+    // First of all: whatever goes wrong from here on, it can be checked again.
     let saved = write_history(&options.folder, &ops);
     progress(&format!("judging {} entries", ops.len()));
     let mut results = check::check(&ops, options.bounds);
@@ -361,7 +361,7 @@ fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     let failed = |error| Error::Folder(folder.clone(), error);
     std::fs::create_dir_all(folder).map_err(failed)?;
     site::clear(folder).map_err(failed)?;
-    // Else a run that comes to nothing would seem to have their verdict.
+    // Else a run that comes to nothing would seem to have their results.
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }

@@ -6,7 +6,7 @@
 //!   clears it away with the last process, whatever becomes of the run.
 //! - Packets are dropped where they arrive, so that each way can be cut by itself.
 //!
-//! Must never: run outside of namespaces of its own.
+//! This module never runs outside of namespaces of its own.
 
 use std::ffi::OsString;
 use std::io;
@@ -70,7 +70,7 @@ const NAMESPACES: [&str; 6] =
 
 /// Runs this program again in namespaces of its own (network, mounts, processes), with `words`. When the
 /// process that this gives is killed, all in the namespaces goes with it. Its stdin is a pipe, whose end is
-/// a wish to come to an end; signals from the terminal do not reach it.
+/// a request to stop; signals from the terminal do not reach it.
 ///
 /// # Errors
 /// When it cannot be started.

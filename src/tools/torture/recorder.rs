@@ -9,8 +9,8 @@ use purlin_client_core::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// What a history may take at least, with what its judge makes of it, in bytes: a few minutes of the usual load.
-/// Of a machine with more memory it takes up to half of what is free.
+/// What a history may take at least, with what the checker makes of it, in bytes: a few minutes of
+/// the usual load. Of a machine with more memory it takes up to half of what is free.
 const BYTES_LEAST: u64 = 1 << 30;
 
 /// What an entry takes, about, and each record in it.
@@ -48,7 +48,7 @@ impl Recorder {
         };
         self.bytes.fetch_add(ENTRY_BYTES + RECORD_BYTES * records as u64, Ordering::Relaxed);
         let mut ops = self.ops.lock();
-        // Read under the lock, so that times and places agree.
+        // Read under the lock, so that times and indexes agree.
         let time_ns = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let index = ops.len() as u64;
         ops.push(Op { index, time_ns, process, kind, action, error });
@@ -65,7 +65,7 @@ impl Recorder {
         self.note(process, Kind::Ok, action, None);
     }
 
-    /// Notes a question, and then its answer. It changes nothing, so an error is a definite failure.
+    /// Notes a query and its response. It changes nothing, so an error is a definite failure.
     pub(crate) async fn query<T: Clone>(
         &self,
         process: Process,
@@ -114,7 +114,7 @@ impl Recorder {
         i64::try_from(self.begun.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Whether the run has to end, as no machine could judge much more.
+    /// Whether the run has to end, as no machine could check much more.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }

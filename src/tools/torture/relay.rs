@@ -9,7 +9,7 @@
 //! - Bytes arrive in order and whole, or not at all.
 //! - A relay holds back a bounded number of buffers of each direction of a connection.
 //!
-//! Must never: listen anywhere but on the loopback.
+//! A relay listens only on the loopback.
 
 use purlin_base::env::{rng, spawn};
 use purlin_rpc::handshake::{hello_bytes, read_hello};
@@ -284,7 +284,8 @@ impl Relay {
         tokio::try_join!(there, back).map(drop)
     }
 
-    /// The node that says to be reached at `rpc`. Strangers, such as commands, count as clients.
+    /// The node that says to be reached at `rpc`. Other callers, such as commands, count as
+    /// clients.
     fn caller(&self, rpc: &str) -> usize {
         let prefix = format!("127.78.{}.", self.block);
         let number = rpc.strip_prefix(&prefix).and_then(|rest| rest.split(':').next());

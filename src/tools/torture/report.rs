@@ -1,6 +1,6 @@
 //! What came of a run, for people: the lines that it ends with.
 //!
-//! Must never: say "good" of what was not checked.
+//! The report never says "good" of what was not checked.
 
 use super::check::CheckResults;
 use std::fmt::Write as _;

@@ -87,7 +87,7 @@ impl PeerPoll {
         Facts { reported: self.reported, older, ..facts }
     }
 
-    /// Asks until the decision no longer depends on an answer.
+    /// Asks until the decision no longer depends on a response.
     ///
     /// # Errors
     /// [`Error::OlderRelease`].

@@ -82,7 +82,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Surveys the cluster and acts on each decision, until that is to serve or to refuse.
+    /// Polls the cluster and acts on each decision, until that is to serve or to refuse.
     async fn drive(&self) -> Result<(), Error> {
         let recorded = self.dir.version_gate().version();
         purlin_base::info!(

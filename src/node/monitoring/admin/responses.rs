@@ -48,7 +48,8 @@ impl ResponseLimiter {
     }
 }
 
-/// Charges each response to the memory budget. It follows the login, so strangers take no turns.
+/// Charges each response to the memory budget. It follows the login, so only authenticated clients
+/// take turns.
 pub(super) async fn bound(
     State(limiter): State<ResponseLimiter>,
     Extension(caller): Extension<AdminCaller>,

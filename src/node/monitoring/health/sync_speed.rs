@@ -1,9 +1,9 @@
 //! Decides whether a working disk is too slow to wait for. Pure.
 
-/// Syncs are judged in windows of this length, by their mean time.
+/// Syncs are assessed in windows of this length, by their mean time.
 const WINDOW_MS: u64 = 5_000;
 
-/// Windows in a row that change the verdict, so that one burst does not.
+/// Windows in a row that change the assessment, so that one burst does not.
 const WINDOWS_TO_SLOW: u32 = 4;
 const WINDOWS_TO_RECOVER: u32 = 4;
 
@@ -18,7 +18,7 @@ pub(super) struct SyncSpeed {
     window_start_ms: u64,
     syncs: u64,
     sync_ms: u64,
-    /// Windows in a row that contradict the verdict.
+    /// Windows in a row that contradict the assessment.
     contrary: u32,
     recoveries: u32,
     slow_ms: Option<u64>,
@@ -54,7 +54,7 @@ impl SyncSpeed {
         self.slow_ms
     }
 
-    /// Whether an idle disk should be probed, to reach a verdict.
+    /// Whether an idle disk should be probed, to reach an assessment.
     pub(super) fn needs_probe(&self) -> bool {
         (self.slow_ms.is_some() || self.contrary > 0) && self.syncs == 0
     }

@@ -44,7 +44,7 @@ pub(super) struct Routes {
 struct Peer {
     /// Ticks since the last direct response.
     silent: u32,
-    /// Direct responses since the last doubt.
+    /// Direct responses since the link was last suspect.
     steady: u32,
     /// Ticks since the last response of either kind.
     unheard: u32,

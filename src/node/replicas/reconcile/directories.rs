@@ -235,7 +235,7 @@ impl<F: Fetchers> Reconciler<F> {
             return None;
         }
         let id = self.owner_of(dir_name);
-        // A doubt keeps the directory.
+        // A directory that cannot be inspected is kept.
         let is_old = is_old_log(&*self.disk, &self.logs_dir.join(dir_name)).unwrap_or(true);
         Some((id, leftover(image, &name, id, is_old)))
     }

@@ -201,7 +201,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !doomed.is_empty() {
             self.sync_names();
             // Before a new topic of an old name takes its first record: after a crash it would
-            // begin where the old one was cut, and what was acknowledged below would be gone.
+            // begin where the old one was truncated, and what was acknowledged below would be gone.
             self.write_checkpoints();
             // A replica that is assigned here again starts empty, and has lost nothing.
             let stays = |topic, index| !removed.contains(&(topic, index));

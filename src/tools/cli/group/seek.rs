@@ -74,7 +74,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
             return Err(has_members(group, Some(info.members.len())));
         }
         Ok(info) => info.kind == SHARE,
-        // With topics named, a group can be given its place before it first reads.
+        // With topics named, a group can be given its offsets before it first reads.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !topics.is_empty() => {
             args.share
         }

@@ -99,7 +99,7 @@ pub(super) async fn run(
     let name = &args.mirror.name;
     let before = chosen(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
-    // A promotion judges the gaps afresh, and names them itself.
+    // A promotion checks the gaps afresh, and names them itself.
     let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
     problems.iter().for_each(|problem| warn(&printable(problem)));
     let mut list = before.readiness.clone();

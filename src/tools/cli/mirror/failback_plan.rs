@@ -31,11 +31,11 @@ pub(super) async fn read(
 ) -> Result<Vec<Row>, Failure> {
     let truncations: Vec<Truncation> =
         old.query(|| Command::Site(Request::Truncations(split.clone()))).await?;
-    for it in truncations.iter().filter(|truncation| truncation.is_replaced) {
+    for replaced in truncations.iter().filter(|truncation| truncation.is_replaced) {
         warn(&printable(&format!(
             "topic '{}' is replaced and copied afresh, without its tiering and durability configs; \
              to keep it, first run purlin cluster upgrade finalize at the old source",
-            it.topic
+            replaced.topic
         )));
     }
     let existing = Admin::new(old.cluster.clone()).all_topics().await?.topics;

@@ -136,7 +136,7 @@ pub(super) async fn query(admin: &Admin, question: &Question) -> Result<StopChec
     }))
 }
 
-/// Asks until the answer has no `obstacle` that is worth waiting for, or the patience ends.
+/// Polls until the response has no `obstacle` that is worth waiting for, or `timeout` ends.
 async fn poll(
     admin: &Admin,
     question: &Question,

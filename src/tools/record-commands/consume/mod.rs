@@ -326,7 +326,7 @@ async fn reader_gone() {
     let stdout = io::stdout();
     loop {
         tokio::time::sleep(READER_LOOK).await;
-        // Asked for or not, an error is told: of a pipe, that its other end is closed.
+        // Asked for or not, an error is reported: of a pipe, that its other end is closed.
         let mut poll_fds = [PollFd::new(&stdout, PollFlags::empty())];
         let is_reported =
             poll(&mut poll_fds, Some(&Timespec::default())).is_ok_and(|count| count > 0);

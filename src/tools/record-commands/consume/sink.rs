@@ -45,7 +45,7 @@ pub(super) struct Sink {
     /// Whether the filter's warning has been printed.
     has_warned: bool,
     on_failure: OnFailure,
-    /// Whether the first failure is still to be told at once, because the command may never end.
+    /// Whether the first failure is still to be shown at once, because the command may never end.
     reports_failure: bool,
     /// The partition of the batch in progress.
     topic_partition: Option<(Arc<str>, i32)>,
@@ -198,7 +198,8 @@ impl Sink {
         self.out.flush()
     }
 
-    /// Fails if the filter could not judge a record, since the output may then lack a match.
+    /// Fails if the filter could not be evaluated for a record, since the output may then lack a
+    /// match.
     pub(super) fn check_complete(&self) -> Result<(), Failure> {
         let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) else {
             return Ok(());

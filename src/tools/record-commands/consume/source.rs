@@ -30,7 +30,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Finds the place to begin, or joins the group.
+    /// Finds the position to begin at, or joins the group.
     pub(super) async fn open(
         cluster: &Arc<Cluster>,
         args: &ConsumeArgs,

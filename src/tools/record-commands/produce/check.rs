@@ -183,7 +183,7 @@ pub(super) fn files(
     });
     // The reader stops at its own error, so any that a worker found comes before it.
     let found = first_failure().take();
-    // A lone record cannot be stored in part, so the cluster's own verdict is the better one.
+    // A lone record cannot be stored in part, so the cluster's own validation is the better one.
     let found = found.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     found.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
 }

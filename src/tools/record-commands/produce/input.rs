@@ -60,7 +60,7 @@ pub(super) struct InputPosition {
 }
 
 impl InputPosition {
-    /// Puts this place before the cause of a failure.
+    /// Puts this position before the cause of a failure.
     pub(super) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Failed { cause, .. } = &mut failure {
             *cause = format!("{self}: {cause}");

@@ -125,7 +125,7 @@ pub(crate) enum Event {
     Read(Reading),
     ReadUncommitted(Reading),
     Tier(TierOffsets),
-    /// A look-up by time, with the offsets and timestamps of records to judge it by.
+    /// A look-up by time, with the offsets and timestamps of records to check it by.
     Sought {
         place: PartitionIncarnation,
         timestamp: i64,

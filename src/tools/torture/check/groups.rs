@@ -132,12 +132,12 @@ impl Commits {
 
     /// Whether an offset may be a commit that took effect after a later one.
     fn may_be_late(&self, group_partition: &GroupPartition, offset: LogOffset) -> bool {
-        let it = (group_partition.clone(), offset);
+        let key = (group_partition.clone(), offset);
         let is_unknown =
-            self.unknown.contains(&it) || self.open.values().any(|open| open.contains(&it));
+            self.unknown.contains(&key) || self.open.values().any(|open| open.contains(&key));
         let tried = self.tried.get(group_partition);
         is_unknown
-            && tried.is_none_or(|tried| !tried.was_before(offset, self.observed.get(&it).copied()))
+            && tried.is_none_or(|tried| !tried.was_before(offset, self.observed.get(&key).copied()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Judges the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
+//! Checks the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
 
 use super::state::marks;
 use super::{Anomaly, CheckResults};
@@ -135,7 +135,7 @@ fn name(partition: i32, offset: i64) -> String {
     format!("offset {offset} of the growing topic's partition {partition}")
 }
 
-/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+/// Checks the entries, and adds them to the totals. Returns the anomalies that it looked for.
 pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> BTreeSet<Anomaly> {
     let mut checker = HttpChecker::default();
     for (op, text) in marks(ops, HTTP) {

@@ -1,4 +1,4 @@
-//! Judges a history.
+//! Checks a history.
 //!
 //! The definitions are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), and some that it lacks:
 //! groups, registers, high watermarks, service after healing. Each file has the checks that look at the
@@ -8,9 +8,10 @@
 //! - A finding names the entries of the history that contradict one another.
 //! - What a history does not say is not held against the cluster: an operation that may or may not have
 //!   taken effect fits with both.
-//! - A deadline that was missed on a starved machine is a doubt. Nothing excuses any other finding.
+//! - A deadline that was missed on a starved machine is a caveat. Nothing excuses any other
+//!   finding.
 //!
-//! Must never: know how the history came about.
+//! The checks never know how the history came about.
 
 mod availability;
 mod cycles;
@@ -160,14 +161,14 @@ impl Default for Bounds {
     }
 }
 
-/// The judgement on a history.
+/// What the checks found in a history.
 #[derive(Debug, Clone, Default)]
 pub struct CheckResults {
     /// How often each anomaly was found.
     pub counts: BTreeMap<Anomaly, usize>,
     /// The first few of each.
     pub findings: Vec<Finding>,
-    /// What there was to be judged.
+    /// What there was to be checked.
     pub totals: Totals,
     /// Faults that were injected, by name, and how often.
     pub injected: BTreeMap<String, usize>,
@@ -226,7 +227,7 @@ impl CheckResults {
     }
 }
 
-/// Judges a history. Entries have to stand in their order.
+/// Checks a history. Entries have to stand in their order.
 #[must_use]
 pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     let records = Records::of(ops);

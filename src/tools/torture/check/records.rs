@@ -36,8 +36,8 @@ pub(super) struct Versions {
     pub(super) at: BTreeMap<(LogOffset, Value), u64>,
     /// The same the other way round. Two offsets of one value are a fault.
     pub(super) value_offsets: BTreeSet<(Value, LogOffset)>,
-    /// Every offset, in order: a place in this list is a rank. Offsets that nobody heard of, such as
-    /// those of markers, have none.
+    /// Every offset, in order: an index into this list is a rank. Offsets that nobody heard of,
+    /// such as those of markers, have none.
     ranks: Vec<LogOffset>,
 }
 
@@ -138,7 +138,7 @@ impl Versions {
             .map(|(_, at)| *at)
     }
 
-    /// The place of an offset among those that are known, or of the next one.
+    /// The rank of an offset among those that are known, or of the next one.
     pub(super) fn rank(&self, offset: LogOffset) -> usize {
         self.ranks.partition_point(|known| *known < offset)
     }

@@ -1,11 +1,11 @@
 //! A deadline that was missed on a starved machine proves nothing about the cluster.
 //!
 //! The evidence is the run's own wait for a CPU, which `cpu_probe` records. A missed deadline
-//! becomes a doubt instead of a finding only if both of these hold:
+//! becomes a caveat instead of a finding only if both of these hold:
 //! - The machine was starved for at least half of the wait.
 //! - Without the starved time, the wait was within its bound.
 //!
-//! Must never: excuse an anomaly that does not depend on time.
+//! Starvation never excuses an anomaly that does not depend on time.
 
 use super::{CheckResults, FINDINGS_KEPT};
 use crate::history::{Action, Op};
@@ -93,7 +93,7 @@ impl Starvation {
         Duration::from_nanos(spans.map(overlap).sum())
     }
 
-    /// Whether starvation explains the wait. If it does, the verdict gets a doubt that says `what`.
+    /// Whether starvation explains the wait. If it does, `results` gets a caveat that says `what`.
     pub(super) fn excuses(&self, wait: &Overdue, what: &str, results: &mut CheckResults) -> bool {
         let length = Duration::from_nanos(wait.span_ns.end.saturating_sub(wait.span_ns.start));
         let starved = self.within(&wait.span_ns);

@@ -127,7 +127,7 @@ struct Replay {
     atomic: Vec<(u64, Vec<Reading>, Vec<u64>)>,
 }
 
-/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+/// Checks the entries, and adds them to the totals. Returns the anomalies that it looked for.
 pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly] {
     let mut replay = Replay::default();
     for (op, text) in marks(ops, STATE) {
@@ -277,7 +277,7 @@ impl Replay {
                 results.found(Anomaly::LostWrite, &[*entry], || what);
             }
         }
-        // The verdict judges each of these again, by all that the others showed.
+        // The final check examines each of these again, by all that the others showed.
         for view in self.views {
             self.model.observe(view);
         }

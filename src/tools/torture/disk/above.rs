@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The size of the device. What is not written takes no room.
+/// The size of the device. What is not written takes no space.
 const DEVICE_BYTES: u64 = 4 << 30;
 
 /// A file system of the machine's kernel.

@@ -82,7 +82,7 @@ impl Content {
         Ok(())
     }
 
-    /// Cuts the file, or lets it grow with zeros.
+    /// Truncates the file, or lets it grow with zeros.
     ///
     /// # Errors
     /// Those of the store.

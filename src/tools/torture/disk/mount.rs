@@ -25,7 +25,7 @@ const HANG_POLL: Duration = Duration::from_millis(10);
 /// What statfs calls a block.
 const BLOCK: u64 = 4096;
 
-/// The room that a disk without a limit says it has.
+/// The capacity that a disk without a limit says it has.
 const UNLIMITED_DISK_BYTES: u64 = 1 << 40;
 
 /// A volume that answers the kernel.

@@ -99,7 +99,8 @@ impl From<&Op> for Line {
                 Process::Client(number) => Who::Client(number),
                 Process::Nemesis => Who::Nemesis,
             },
-            from_start: matches!(&op.action, Action::Assign(it) if it.from_start).then_some(true),
+            from_start: matches!(&op.action, Action::Assign(assign) if assign.from_start)
+                .then_some(true),
             time: op.time_ns,
             kind: op.kind,
             value: value_of(&op.action),

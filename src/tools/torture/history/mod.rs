@@ -5,10 +5,10 @@
 //! have taken effect or not, now or later. A client that crashed goes on as a new process.
 //!
 //! Invariants:
-//! - An operation's place in the history is its `index`; times only ever grow.
+//! - An operation's position in the history is its `index`; times only ever grow.
 //! - No two sends to one key carry the same value.
 //!
-//! Must never: judge. That is `check`'s.
+//! This module only records: finding anomalies is the job of `check`.
 
 mod edn;
 mod json;
@@ -35,7 +35,7 @@ impl fmt::Display for Key {
 /// What was sent. Unique among the values of its key.
 pub type Value = u64;
 
-/// A place in a partition's log.
+/// A position in a partition's log.
 pub type LogOffset = i64;
 
 /// Who did something.
@@ -150,7 +150,7 @@ pub struct Register {
 pub struct Watermark {
     /// The key.
     pub key: Key,
-    /// The leader's epoch that the answer is from, and the offset.
+    /// The leader's epoch that the response is from, and the offset.
     pub reported: Option<(i32, LogOffset)>,
 }
 
@@ -168,7 +168,7 @@ pub struct Fault {
 /// An entry of a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Op {
-    /// Its place.
+    /// Its position in the history.
     pub index: u64,
     /// Nanoseconds since the start of the run.
     pub time_ns: u64,

@@ -1,7 +1,7 @@
 //! The rule for copies that delete by themselves: a restored topic, and a mirror's protected copy.
 //!
 //! Neither follows what clients delete at the source, so only a record's age lets the log start pass
-//! it. This is judged once all facts and views are known.
+//! it. This is checked once all facts and views are known.
 
 use super::{Anomaly, Kind, Model, Partition, Time};
 

@@ -1,4 +1,4 @@
-//! The model's inputs and its verdicts.
+//! The model's inputs and its results.
 
 use std::fmt;
 

@@ -145,14 +145,14 @@ impl Model {
         }
     }
 
-    /// Records a fetch of a group's offset, and judges it by the facts so far.
+    /// Records a fetch of a group's offset, and checks it by the facts so far.
     pub fn observe_offset(&mut self, read: OffsetRead) -> Vec<Anomaly> {
         let anomalies = self.validate_offset(&read).into_iter().collect();
         self.offset_reads.push(read);
         anomalies
     }
 
-    /// Records a view, and judges it by the facts so far. Every write that was sent before the
+    /// Records a view, and checks it by the facts so far. Every write that was sent before the
     /// view ended must have been reported; responses may follow.
     pub fn observe(&mut self, view: View) -> Vec<Anomaly> {
         self.learn(&view);
@@ -169,7 +169,7 @@ impl Model {
         anomalies
     }
 
-    /// Judges every view and offset fetch again, by all the facts. A later view can prove an
+    /// Checks every view and offset fetch again, by all the facts. A later view can prove an
     /// earlier one wrong.
     pub fn check_all(&self) -> Vec<Anomaly> {
         let conflicts = self.partitions.iter().flat_map(|(partition, ledger)| {

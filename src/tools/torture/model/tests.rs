@@ -61,7 +61,7 @@ fn kinds(anomalies: Vec<Anomaly>) -> Vec<Kind> {
     anomalies.into_iter().map(|anomaly| anomaly.kind).collect()
 }
 
-/// Judges a view without remembering it.
+/// Checks a view without remembering it.
 fn anomalies_of(model: &Model, view: View) -> Vec<Kind> {
     kinds(model.validate(&view, &[]))
 }

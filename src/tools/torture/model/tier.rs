@@ -1,7 +1,7 @@
 //! The rules for tiered partitions.
 //!
 //! Local retention is no part of a [`super::Policy`], so the rules for views already forbid it to
-//! move the log start or to hide a record. These are judged once all facts and views are known.
+//! move the log start or to hide a record. These are checked once all facts and views are known.
 
 use super::{Anomaly, Kind, Ledger, Model, Partition, Time, View};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Seek {
 }
 
 impl Model {
-    /// Judges `read`, also against the `earlier` ones.
+    /// Checks `read`, also against the `earlier` ones.
     pub fn validate_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
         let TierRead { log_start, local_start, pending, tiered, stable, .. } = *read;
         // A deposed leader may not know of later uploads.
@@ -89,7 +89,7 @@ impl Model {
         })
     }
 
-    /// Judges what a `read_uncommitted` reader saw of a partition that is not compacted.
+    /// Checks what a `read_uncommitted` reader saw of a partition that is not compacted.
     pub fn validate_uncommitted(&self, view: &View) -> Option<Anomaly> {
         let finding = uncommitted_fault(self.partitions.get(&view.partition)?, view)?;
         Some(anomaly(&view.observer, &view.partition, finding))

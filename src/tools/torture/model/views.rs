@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Findings = BTreeMap<Kind, String>;
 
 impl Model {
-    /// Judges `view`, also against the `earlier` views.
+    /// Checks `view`, also against the `earlier` views.
     pub(super) fn validate(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
         let Some(ledger) = self.partitions.get(&view.partition) else { return Vec::new() };
         let mut findings = Findings::new();

@@ -1,4 +1,4 @@
-//! Damages the files of a node. If it runs, files may vanish meanwhile.
+//! Corrupts the files of a node. If it runs, files may vanish meanwhile.
 
 use super::take;
 use purlin_base::env::rng::Seeded;
@@ -32,7 +32,7 @@ enum Corruption {
     Deletion,
 }
 
-/// Damages a few of the segments of the run's topics.
+/// Corrupts a few of the segments of the run's topics.
 pub(super) fn inject(data: &Path, chance: &mut Seeded) -> io::Result<()> {
     let mut segments = segments(data)?;
     for _ in 0..FILES.min(segments.len() as u64) {
@@ -42,7 +42,8 @@ pub(super) fn inject(data: &Path, chance: &mut Seeded) -> io::Result<()> {
     Ok(())
 }
 
-/// Damages every segment of the run's topics, or a few files of any kind. Describes the damage.
+/// Corrupts every segment of the run's topics, or a few files of any kind. Describes the
+/// corruption.
 pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String> {
     let any = || {
         vec![
@@ -200,7 +201,7 @@ fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Bytes up to the zeros at the end, which are only room for batches to come; at least one.
+/// Bytes up to the zeros at the end, which are only space for batches to come; at least one.
 fn used(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
     let from = length.saturating_sub(SEGMENT_PREALLOCATION_BYTES_MAX);

@@ -10,7 +10,7 @@
 //!   cluster is not held to keep what it was left no copy of.
 //! - After [`Nemesis::mend`] nothing is broken any more.
 //!
-//! Must never: break what is not part of the run.
+//! The nemesis never breaks what is not part of the run.
 
 mod absence;
 mod bucket;

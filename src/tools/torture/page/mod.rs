@@ -4,11 +4,12 @@
 //! depend on a broker.
 //!
 //! Invariants:
-//! - The page follows from the history and its verdict alone, so a saved history gives it again.
+//! - The page follows from the history and its check results alone, so a saved history gives it
+//!   again.
 //! - Whatever a history says is shown as text.
 //! - The size of the page is bounded, however long the run was.
 //!
-//! Must never: call something good that was not checked.
+//! The page never calls something good that was not checked.
 
 mod chart;
 mod coverage;
@@ -79,7 +80,7 @@ pub fn page(ops: &[Op], results: &CheckResults) -> String {
     )
 }
 
-/// The verdict in plain words.
+/// The result in plain words.
 struct Outcome {
     tone: &'static str,
     icon: &'static str,

@@ -1,10 +1,10 @@
-//! An operator does planned work while applications run and deploy. `check::routine` judges it.
+//! An operator does planned work while applications run and deploy. `check::routine` checks it.
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
 //! - The history says when a majority and the applications ran, and which partitions owed writes.
 //!
-//! Must never: break anything, or follow advice that gives up records.
+//! The operator never breaks anything, and never follows advice that gives up records.
 
 mod advice;
 mod chores;

@@ -38,7 +38,7 @@ impl Promises {
         self.away.retain(|id, _| !ids.contains(id));
     }
 
-    /// Whether the lane must accept writes, given that a majority of the voters runs.
+    /// Whether the partition must accept writes, given that a majority of the voters runs.
     pub(super) fn is_owed(&self, partition: &PairPartition) -> bool {
         let replicas = self.replicas.get(&partition.key).map_or(&[][..], Vec::as_slice);
         let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();

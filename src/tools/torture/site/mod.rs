@@ -5,7 +5,7 @@
 //!
 //! Invariant: a process that this ends is known to be down; one that is not and has ended is news.
 //!
-//! Must never: outlive the run. Dropping the site kills every process that it started.
+//! No process outlives the run: dropping the site kills every process that it started.
 
 mod bucket;
 mod links;
@@ -44,7 +44,7 @@ pub enum Error {
     /// A node does not do what it should while nothing is broken.
     #[error("node {number} {what}; the end of its log:\n{log}")]
     Node {
-        /// Its place.
+        /// Its number.
         number: usize,
         /// What it did.
         what: String,
@@ -220,7 +220,7 @@ impl Site {
         self.nodes.iter().map(|node| node.kafka().to_owned()).collect()
     }
 
-    /// The HTTP port of every place, including the spare one.
+    /// The HTTP port for every node number, including the spare one.
     pub(super) fn http_urls(&self) -> Vec<String> {
         let scheme = if self.plan.secrets.is_some() { "https" } else { "http" };
         let url = |number| format!("{scheme}://{}", self.http_address(number));
@@ -256,12 +256,12 @@ impl Site {
         self.plan.folder.join(HEALTH_FILE)
     }
 
-    /// The node with that place.
+    /// The node with that number.
     pub(super) fn node(&mut self, number: usize) -> Option<&mut Node> {
         self.nodes.iter_mut().find(|node| node.number == number)
     }
 
-    /// The place of a node id.
+    /// The number of the node with this id.
     pub(super) fn number_of(&self, id: i32) -> Option<usize> {
         self.nodes.iter().find(|node| node.id == id).map(|node| node.number)
     }

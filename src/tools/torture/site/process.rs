@@ -28,7 +28,7 @@ const LOG_SHOWN: usize = 2_000;
 /// A node of the cluster under test.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Its place, from 1 on.
+    /// Its number, from 1 on.
     pub(crate) number: usize,
     /// Its node id, once it has one.
     pub(crate) id: i32,

@@ -42,7 +42,7 @@ pub(super) enum Role {
     Idempotent,
     Transactional,
     Member,
-    /// Writes the lanes that have these acks.
+    /// Writes the partitions that have these acks.
     PairWriter(Acks),
 }
 
@@ -57,7 +57,7 @@ impl Role {
         Self::PairWriter(Acks::All),
     ];
 
-    /// Records an error for the judge of a routine run, and returns its text.
+    /// Records an error for the checker of a routine run, and returns its text.
     pub(super) fn met(self, world: &World, error: &Error) -> String {
         let role = match self {
             Self::LeaderAcks | Self::PairWriter(Acks::Leader) => "acks=1 producer",
@@ -71,7 +71,7 @@ impl Role {
             let role = role.to_owned();
             let retriable = error.is_retriable();
             let text = text.clone();
-            // Timeouts are judged as stalls, and without idempotence the application retries.
+            // Timeouts count as stalls, and without idempotence the application retries.
             let is_for_client = !matches!(self, Self::LeaderAcks | Self::PairWriter(_))
                 && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
             world.observe(&match retriable && is_for_client {

@@ -27,7 +27,7 @@
 //!
 //! Invariant: what a process does is in the history before it is done, and how it ended after.
 //!
-//! Must never: try again by itself what may have taken effect; the client under it does that.
+//! A workload never retries by itself what may have taken effect; the client under it does that.
 
 pub(super) mod applications;
 pub(super) mod canary;
@@ -75,7 +75,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How long a client may look for a broker, or wait for an answer: much less than a fault lasts.
+/// How long a client may look for a broker, or wait for a response: much less than a fault lasts.
 const CLIENT_TIMEOUT_MS: u64 = 3_000;
 
 /// After an error that came at once.
@@ -275,7 +275,7 @@ impl World {
         *self.security.lock() = security;
     }
 
-    /// Records something for the judge of a routine run.
+    /// Records something for the checker of a routine run.
     pub(super) fn observe(&self, event: &Event) {
         self.recorder.event(ROUTINE, event);
     }
@@ -450,7 +450,7 @@ impl World {
         (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
     }
 
-    /// The key of a place; none if it is of another workload.
+    /// The key of a partition; none if it is of another workload.
     pub(super) fn key(&self, topic: &str, partition: i32) -> Option<Key> {
         let number: u32 = topic.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()?;
         Some(Key(number * self.load.partitions + u32::try_from(partition).ok()?))
@@ -596,7 +596,7 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     names.map(|name| format!("the workload {name} got nothing done")).collect()
 }
 
-/// Rows by key, from places of which some belong to other workloads.
+/// Rows by key, from partitions of which some belong to other workloads.
 fn by_key<T>(world: &World, rows: impl Iterator<Item = ((String, i32), T)>) -> BTreeMap<Key, T> {
     rows.filter_map(|((topic, partition), row)| Some((world.key(&topic, partition)?, row)))
         .collect_tree()

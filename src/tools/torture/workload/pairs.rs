@@ -104,7 +104,7 @@ impl World {
         Ok(())
     }
 
-    /// The ids of the nodes that hold each lane.
+    /// The ids of the nodes that hold each partition.
     pub(crate) async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
         let admin = Admin::new(self.patient_cluster().await?);
         let mut replicas = BTreeMap::new();

@@ -157,7 +157,7 @@ impl Client {
     }
 }
 
-/// How all readers of this room read.
+/// The consumer options that the readers share.
 pub(super) fn consumer_options() -> ConsumerOptions {
     ConsumerOptions {
         isolation: Isolation::ReadCommitted,

@@ -1,5 +1,5 @@
 //! The stop check of `drain`, `maintenance` and `remove`. It refuses where waiting would help,
-//! and where it gets no answer.
+//! and where it gets no response.
 
 use super::{name, poll, steps, words};
 use purlin_base::protocol::ErrorCode;
@@ -66,7 +66,7 @@ impl Guard {
     }
 
     /// The refusal that is due if another node went into maintenance since [`Self::require`].
-    /// Of two commands that mark nodes at once, at least the later one finds it, or gets no answer.
+    /// Of two commands that mark nodes at once, at least the later finds it, or gets no response.
     pub(crate) async fn concurrent_maintenance(
         self,
         admin: &Admin,

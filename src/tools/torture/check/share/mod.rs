@@ -1,4 +1,4 @@
-//! Judges the entries of the workload `share`.
+//! Checks the entries of the workload `share`.
 
 mod checker;
 pub(crate) mod events;
@@ -48,7 +48,7 @@ fn anomaly_of(kind: Kind) -> Anomaly {
     }
 }
 
-/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+/// Checks the entries, and adds them to the totals. Returns the anomalies that it looked for.
 pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly] {
     let mut history = History::default();
     for (op, text) in marks(ops, SHARE) {

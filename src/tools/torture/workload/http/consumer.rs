@@ -90,7 +90,7 @@ impl Consumer {
         let _ = self.observe().await;
     }
 
-    /// A record that was committed without being delivered never comes, and the judge reports it.
+    /// A record that was committed without being delivered never comes, and the checker reports it.
     fn has_passed_all(&self) -> bool {
         let mut next = self.received.clone();
         for (partition, committed) in &self.committed {
@@ -196,7 +196,7 @@ impl Consumer {
         Ok(self.admin.insert(admin))
     }
 
-    /// Reads the group's commits, for the judge.
+    /// Reads the group's commits, for the checker.
     async fn observe(&mut self) -> Result<(), Failure> {
         let group = self.group_name(self.group);
         let committed = commits_of(self.admin().await?, &group).await?;

@@ -1,6 +1,6 @@
 //! A topic that gains partitions throughout the run, with a writer and slow readers.
 //!
-//! It lies outside the keys of the history, whose number is fixed. `check::http` judges its events.
+//! It lies outside the keys of the history, whose number is fixed. `check::http` checks its events.
 
 use super::client::abandon_some;
 use super::cursor::{Cursor, Mode};

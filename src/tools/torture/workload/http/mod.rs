@@ -82,7 +82,7 @@ pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
     tokio::time::sleep(REST).await;
 }
 
-/// Tells the judge of a routine run since when a process has got nothing done.
+/// Tells the checker of a routine run since when a process has got nothing done.
 pub(super) fn note_wait(world: &World, role: &str, since: Instant) {
     let waited = since.elapsed();
     if world.load.is_routine && waited > WAIT_NOTED {

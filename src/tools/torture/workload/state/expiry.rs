@@ -1,7 +1,7 @@
 //! The time in a backup must not count towards retention.
 //!
 //! A restored topic gets a retention by which all its records are due, if that time counted. The model
-//! then judges how far its log start moves.
+//! then checks how far its log start moves.
 
 use super::backups::Failure;
 use super::readers::bounds;

@@ -162,7 +162,8 @@ impl Run {
         None
     }
 
-    /// Replicas in sync must never differ, also after damage: a reader could see it before an audit.
+    /// Replicas in sync must never differ, also after corruption: a reader could see it before an
+    /// audit.
     pub(super) async fn audit_often(self) {
         while self.rest(10_000).await {
             match self.audit().await {
@@ -176,7 +177,7 @@ impl Run {
         }
     }
 
-    /// Every replica was read just before, and the model judges those readings.
+    /// Every replica was read just before, and the model checks those readings.
     pub(super) async fn audit_finally(&self) {
         let until = Instant::now() + AUDIT_MAX;
         loop {

@@ -115,7 +115,7 @@ impl Run {
         let mut words =
             vec!["cluster", "restore", &url, "-b", &target, "--later", "none", "--without-groups"];
         words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
-        // The checker judges what comes back.
+        // The checker validates what comes back.
         words.push("--allow-missing");
         words.extend(manifest.topics.iter().flat_map(|topic| ["--topic", &topic.name]));
         let done = tools.run("restore", &words).await;

@@ -1,7 +1,7 @@
 //! A second cluster that mirrors the workload, while its own nodes are killed and the mirror is paused.
 //!
-//! Its replicas are judged as followers of the first cluster. After the last write it is promoted, and
-//! must hold everything.
+//! Its replicas are checked as followers of the first cluster. After the last write it is promoted,
+//! and must hold everything.
 
 use super::backups::{Failure, connect_to_target};
 use super::commands::Tools;
