@@ -34,7 +34,8 @@ pub(super) struct Reading {
     pub(super) transaction_ends: Ends,
 }
 
-/// Everyone that a cut asks. It counts only if they are the same afterwards.
+/// The leaders that a consistent cut queries. The cut is valid only if they are the same
+/// afterwards.
 #[derive(PartialEq)]
 pub(super) struct Leaders {
     partitions: ByLeader,

@@ -1,4 +1,4 @@
-//! Tells any node how far the stored restore point reaches.
+//! Reports to any node how far the stored restore point reaches.
 
 use super::CatalogService;
 use super::peers::{Call, call};

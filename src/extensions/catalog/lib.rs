@@ -95,7 +95,7 @@ pub struct Shared {
     pub last_copies: Backlog,
     /// Why this node alone cannot use the bucket.
     pub reach: Backlog,
-    /// How many updates were asked for.
+    /// How many updates were requested.
     requested: watch::Sender<u64>,
     /// How many of those have ended, and whether the last succeeded.
     done: watch::Sender<(u64, bool)>,

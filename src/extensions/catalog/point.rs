@@ -1,4 +1,5 @@
-//! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
+//! Takes restore points: decides when, reads a consistent cut of the offsets, and waits until the
+//! leaders have uploaded its records.
 
 use super::CatalogService;
 use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};

@@ -1,11 +1,11 @@
-//! The schema registry: Confluent's REST API, and the validation of produced records.
+//! Runs the schema registry, which serves Confluent's REST API and validates produced records.
 //!
 //! ```text
 //! http, or the Kafka port → route → access → forward → leader → task → state
 //! ```
 //!
 //! The node that receives a request authorises and audits it. The leader of `__purlin_schemas`
-//! answers it, so every node gives the same answer. Only `validation` keeps a cache.
+//! handles it, so every node gives the same response. Only `validation` keeps a cache.
 //!
 //! [`start`] is the entry point.
 //!
@@ -116,7 +116,7 @@ impl Registry {
         self.responses.held()
     }
 
-    /// Answers a client's request.
+    /// Handles a client's request.
     async fn serve(&self, session: &Session, request: Request) -> Reply {
         let result = self.serve_request(session, request).await;
         self.status.count(result.as_ref().err());

@@ -18,7 +18,7 @@ pub(crate) const CALLS_MAX: usize = 16;
 /// Threads that parse and compare schemas for one user, and as many again for listings.
 pub(crate) const COMPUTATIONS_MAX: usize = 2;
 
-/// Reasons in one compatibility verdict.
+/// Reasons in one compatibility result.
 pub(crate) const MESSAGES_MAX: usize = 20;
 
 /// HTTP connections. A new one replaces the one that was idle longest.

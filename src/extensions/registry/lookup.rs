@@ -1,4 +1,4 @@
-//! What validation asks the leader about an id, and how the leader answers.
+//! Validation's request to the leader about a schema id, and the leader's response.
 
 use crate::bundle::Bundle;
 use crate::state::subject::Name;
@@ -44,7 +44,7 @@ pub(super) enum Subjects {
     Prefixed(Name),
 }
 
-/// The leader's answer for an id that exists. Soft-deleted versions count.
+/// The leader's response for an id that exists. Soft-deleted versions count.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Found {
     pub(super) subjects: BTreeSet<Name>,
@@ -52,13 +52,13 @@ pub(super) struct Found {
 }
 
 impl Lookup {
-    /// Whether no later registration could turn a rejection by this answer into an acceptance.
+    /// Whether no later registration could turn a rejection by this response into an acceptance.
     pub(super) fn is_settled_by(&self, found: &Found) -> bool {
         matches!(self.subjects, Subjects::Exactly(_)) && !found.subjects.is_empty()
     }
 }
 
-/// Answers a lookup, on the leader.
+/// Handles a lookup, on the leader.
 pub(super) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
     let schemas: Vec<&SchemaEntry> = match lookup.id {
         Id::Number(id) => store.schema("", id).into_iter().collect(),

@@ -235,7 +235,7 @@ pub(super) struct Load<T> {
     key: Key,
     bytes: u64,
     is_reserved: bool,
-    /// `None` if it found no memory. A reader that still waits asks again.
+    /// It is `None` if the load found no memory. A reader that still waits asks again.
     outcome: Option<Result<Arc<T>, Error>>,
 }
 

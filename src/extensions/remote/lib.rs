@@ -1,4 +1,4 @@
-//! The remote tier of partitions: its objects, and cached reads of them (decision 080).
+//! Defines the objects of a partition's remote tier, and reads them through a cache (decision 080).
 //!
 //! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks,
 //! the older ones through index pages. The metadata points to the current manifest.

@@ -175,7 +175,7 @@ impl Manifest {
         Some((entry, bytes))
     }
 
-    /// Drops the offsets from `end` on. Returns the place of a page that has to be unfolded before
+    /// Drops the offsets from `end` on. Returns the index of a page that has to be unfolded before
     /// another call can finish.
     pub fn truncate(&mut self, end: Offset) -> Option<usize> {
         if end < self.end {

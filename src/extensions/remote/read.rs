@@ -1,7 +1,7 @@
 //! Reads of the remote tier. They never wait: what is not cached is downloaded in the background.
 //!
 //! No more is downloaded ahead of a partition's readers than they took in the last seconds, apart
-//! from a small allowance that all share. Otherwise they get *slices* of a block.
+//! from a small budget that all share. Otherwise they get *slices* of a block.
 
 use super::block::Block;
 use super::cache::{Cache, Key, Load};

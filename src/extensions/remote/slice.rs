@@ -11,7 +11,7 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::remote_tier::Aborted;
 
-/// A cut-off batch is completed if it is more than this part of the download.
+/// A truncated batch is completed if it is more than this part of the download.
 const WASTE_DIVISOR: usize = 8;
 
 /// About `bytes` of batches from `from` on, and where the next begins. `None` if they cannot be

@@ -131,7 +131,7 @@ impl Target<'_> {
     }
 
     /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. That
-    /// is cut where the local log takes over, because the two may differ beyond.
+    /// is truncated where the local log takes over, because the two may differ beyond.
     pub(super) async fn rebase(
         &self,
         known: Pointer,

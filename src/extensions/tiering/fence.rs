@@ -108,7 +108,8 @@ impl Fence {
         let renews = match intent {
             Intent::Read | Intent::Evict | Intent::Watch => false,
             Intent::Probe => true,
-            // A copy that lacks the topic must lack a claim too: it cannot judge the topic's heads.
+            // A copy that lacks the topic must lack a claim too: it cannot validate the topic's
+            // heads.
             Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
         };

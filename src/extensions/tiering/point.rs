@@ -37,7 +37,7 @@ pub struct Led {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PolledOffsets {
     pub cut: OffsetSnapshot,
-    /// Saving this cut would write nothing.
+    /// Saving these offsets would write nothing.
     pub is_saved: bool,
     /// Its snapshot is due for a check.
     pub wants_check: bool,
@@ -133,7 +133,10 @@ impl Points {
         let ticket = *self.requested.borrow();
         let mut served = self.served.subscribe();
         let ended = served.wait_for(|(count, _)| *count >= ticket);
-        matches!(timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await, Ok(Ok(it)) if it.1)
+        matches!(
+            timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await,
+            Ok(Ok(outcome)) if outcome.1
+        )
     }
 
     /// Waits for a call of [`Self::take_now`], and serves all calls so far with `take`.

@@ -160,7 +160,7 @@ impl Change<'_> {
         let generation = self.generation;
         let start = plan.offsets.start;
         let packed = stream::try_unfold(plan, move |plan| async move {
-            // A round ends early if other partitions may be waiting for its place.
+            // A round ends early if other partitions may be waiting for its permit.
             if plan.offsets.start > start && target.tiering.rounds.available_permits() == 0 {
                 return Ok(None);
             }
@@ -181,8 +181,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Uploads the local records that a repair has cut off the committed manifest. Committing
-    /// without them would take the tier back behind its restore point.
+    /// Uploads the local records that a repair has truncated from the committed manifest.
+    /// Committing without them would take the tier back behind its restore point.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
         let Target { partition, epoch, bounds, home, .. } = self.target;
         let Some(Pointer { end, .. }) =

@@ -1,4 +1,4 @@
-//! The client port, queue delivery, tiering and the schema registry.
+//! Serves Kafka's protocol to clients, including the delivery of records to share groups.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 

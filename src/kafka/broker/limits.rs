@@ -20,7 +20,7 @@ pub const CONTROL_REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// structures are larger than their encoding.
 pub const CONTROL_REQUEST_WEIGHT: usize = 8;
 
-/// Bytes of a frame that are read before the frame has to be paid for out of the budgets below.
+/// Bytes of a frame that are read before the frame needs a reservation from the budgets below.
 pub const FRAME_BYTES_FREE: usize = 16 * 1024;
 
 /// Bytes of requests that are being read or answered, over all connections of a node.
@@ -32,7 +32,7 @@ pub const CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of fetched records on their way out, over all connections of a node.
 pub const RESPONSE_BYTES_IN_FLIGHT_MAX: usize = 256 * 1024 * 1024;
 
-/// Milliseconds that answers already owed may take once a connection is to be closed.
+/// Milliseconds that pending responses may take once a connection is to be closed.
 pub const DRAIN_MS_MAX: u64 = 5_000;
 
 /// Milliseconds that a fetch waits at most, whatever the client asks for.
@@ -41,7 +41,7 @@ pub const FETCH_WAIT_MS_MAX: i32 = 300_000;
 /// Milliseconds that a produce waits at most for its commit, whatever the client asks for.
 pub const PRODUCE_WAIT_MS_MAX: i32 = 300_000;
 
-/// Partitions in one answer of DescribeTopicPartitions (Kafka's
+/// Partitions in one response of DescribeTopicPartitions (Kafka's
 /// `max.request.partition.size.limit`).
 pub const DESCRIBE_PARTITIONS_MAX: i32 = 2_000;
 

@@ -153,8 +153,10 @@ impl Entry {
     /// Its share of the registry's size.
     pub fn bytes(&self) -> usize {
         let own = match self {
-            Self::Schema(it) => it.context.len() + it.content.as_deref().map_or(0, Content::bytes),
-            Self::Version(it) => it.subject.len(),
+            Self::Schema(schema) => {
+                schema.context.len() + schema.content.as_deref().map_or(0, Content::bytes)
+            }
+            Self::Version(version) => version.subject.len(),
             Self::Config { scope, .. } | Self::Mode { scope, .. } => scope.len(),
         };
         own + ENTRY_BYTES_AROUND
@@ -163,17 +165,17 @@ impl Entry {
     /// Checks an entry that comes from an export.
     pub fn check(&self) -> Result<(), Error> {
         let is_sound = match self {
-            Self::Schema(it) => {
-                let scope = subject::qualify(&it.context, "");
+            Self::Schema(schema) => {
+                let scope = subject::qualify(&schema.context, "");
                 subject::check_scope(&scope)?;
-                let matches = |content: &Arc<Content>| content.guid() == it.guid;
-                it.id >= 0
-                    && subject::context_of(&scope) == &*it.context
-                    && it.content.as_ref().is_none_or(matches)
+                let matches = |content: &Arc<Content>| content.guid() == schema.guid;
+                schema.id >= 0
+                    && subject::context_of(&scope) == &*schema.context
+                    && schema.content.as_ref().is_none_or(matches)
             }
-            Self::Version(it) => {
-                subject::check(&it.subject)?;
-                it.version > 0 && it.id >= 0
+            Self::Version(version) => {
+                subject::check(&version.subject)?;
+                version.version > 0 && version.id >= 0
             }
             Self::Config { scope, .. } | Self::Mode { scope, .. } => {
                 return subject::check_scope(scope);

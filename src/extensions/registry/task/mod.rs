@@ -1,4 +1,4 @@
-//! Answers one request of the REST API from the leader's state.
+//! Handles one request of the REST API from the leader's state.
 
 pub(crate) mod read;
 pub(crate) mod register;

@@ -1,4 +1,4 @@
-//! The leader's answers about ids that a node keeps, so that most batches need no call.
+//! Caches the leader's responses about schema ids, so that most batches need no call.
 
 use crate::lookup::Lookup;
 use crate::state::subject::Name;

@@ -38,7 +38,7 @@ const VALIDATION_MS_MAX: u64 = 2_000;
 /// After such a wait, other batches fail at once for this long, so that a request with many
 /// partitions waits only once.
 const VALIDATION_PAUSE_MS: u64 = 250;
-/// How long a batch waits for that check. Without an answer the id stays valid.
+/// How long a batch waits for that check. Without a response the id stays valid.
 const REVALIDATE_WAIT_MS: u64 = 100;
 /// Producers whose next batch must wait for one that they were told to retry.
 const POSTPONED_MAX: usize = 10_000;

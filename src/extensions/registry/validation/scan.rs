@@ -37,7 +37,7 @@ struct Part {
 
 enum SchemaLookup {
     Cached(Arc<Known>),
-    /// The leader's answer for this batch.
+    /// The leader's response for this batch.
     Fresh(Result<Arc<Known>, String>),
     Requested,
 }
@@ -47,13 +47,13 @@ pub(super) struct Missing {
     part: usize,
     id: SchemaId,
     pub(super) lookup: Lookup,
-    /// A cached answer that is due for a check.
+    /// A cached response that is due for a check.
     pub(super) stale: Option<Arc<Known>>,
 }
 
 #[derive(Default)]
 pub(super) struct Pass {
-    /// Each record's place in the batch, and the reason.
+    /// Each record's index in the batch, and the reason.
     pub(super) rejected: Vec<(usize, String)>,
     pub(super) missing: Vec<Missing>,
 }
@@ -82,7 +82,7 @@ impl<'a> Scan<'a> {
 
     pub(super) fn learn(&mut self, missing: &Missing, response: Result<Arc<Known>, String>) {
         if let Some(part) = &mut self.parts[missing.part] {
-            // A stale answer may stand in for the leader's, and must not reject a record.
+            // A stale response may stand in for the leader's, and must not reject a record.
             let lookup = match response {
                 Ok(known) if missing.stale.is_some() => SchemaLookup::Cached(known),
                 response => SchemaLookup::Fresh(response),

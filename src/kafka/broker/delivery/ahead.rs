@@ -1,6 +1,6 @@
-//! How far a leader reads ahead of a group's fetches, in search of delayed jobs. Pure.
+//! How far a leader reads ahead of a group's fetches, in search of delayed jobs. It does no I/O.
 //!
-//! Delayed jobs are read once, and then stored in the index. Other records use up an allowance that
+//! Delayed jobs are read once, and then stored in the index. Other records use up a budget that
 //! only a fetch renews, so the backlog of a stopped group costs little.
 
 use super::state::Scan;
@@ -21,7 +21,7 @@ impl Ahead {
         self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Charges a scan of `bytes`, and truncates it to the allowance.
+    /// Charges a scan of `bytes`, and truncates it to the budget.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
         let count = scan.records.len();
         let mut delayed = 0;

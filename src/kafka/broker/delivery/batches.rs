@@ -154,7 +154,7 @@ impl Read {
     }
 }
 
-/// The place of the header's name, by Horspool's search, which skips most bytes.
+/// The position of the header's name, by Horspool's search, which skips most bytes.
 fn find_delay_header(bytes: &[u8]) -> Option<usize> {
     const NAME: &[u8] = DELIVER_AT.as_bytes();
     const LAST: usize = NAME.len() - 1;

@@ -2,7 +2,7 @@
 //!
 //! A replica notes its high watermark, and then asks every shard of the store for its marks. A letter
 //! below that watermark was written under a stored mark, so it is *settled* unless a mark still
-//! covers it. It then stays settled, which makes a late answer as safe as a fresh one.
+//! covers it. It then stays settled, which makes a late response as safe as a fresh one.
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;

@@ -1,5 +1,5 @@
-//! Queues that nobody reads stay loaded for their figures, but only while there is room. The store has their state,
-//! so the next fetch loads them as it would after a change of leader.
+//! Queues that nobody reads stay loaded for their figures, but only while there is capacity. The
+//! store has their state, so the next fetch loads them as it would after a change of leader.
 
 use super::queue::Queue;
 use super::{Delivery, Error};

@@ -81,10 +81,10 @@ type Retired = BTreeMap<[String; 2], Totals>;
 #[derive(Debug)]
 pub struct Delivery {
     host: Arc<Handles>,
-    /// Heartbeats share the connections, so deposits must leave room for them.
+    /// Heartbeats share the connections, so deposits must leave capacity for them.
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
-    /// With ACLs, the last quarter of the places, of which each user gets a fifth.
+    /// With ACLs, the last quarter of the queue slots, of which each user gets a fifth.
     last_slots: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
     clients_stop: OnceLock<Shutdown>,
@@ -172,7 +172,7 @@ impl Delivery {
             None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
             _ => {}
         }
-        // A queue that is loaded again must not lose its place.
+        // A queue that is loaded again must not lose its slot.
         let is_new = !queues.contains_key(key);
         let contested = self.contested_slots(queues.len()).filter(|_| is_new);
         let permit = contested

@@ -24,7 +24,8 @@ use tokio::time::sleep;
 const AGE_DOWNLOAD_MS: i64 = 300_000;
 /// Share-partitions that a leader loads at once without a client.
 const DISCOVERY_LOADS_MAX: usize = 64;
-/// Share-partitions for which there is no room are looked at only this rarely, since each load writes to the store.
+/// Share-partitions for which there is no free slot are looked at only this rarely, since each load
+/// writes to the store.
 const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
 /// How long health reports that the store was full.
 const STORE_FULL_REPORT_MS: i64 = 60_000;
@@ -103,7 +104,8 @@ impl Delivery {
         }
         listed.sort_dyn_by_key(|one| !one.has_archiving);
         let free_slots = self.kept_queues_max().saturating_sub(self.queues.lock().len());
-        // The others take turns beyond the room, so that one with a backlog displaces one without.
+        // The others take turns beyond the free slots, so that one with a backlog displaces one
+        // without.
         let sure =
             free_slots.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
         let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;

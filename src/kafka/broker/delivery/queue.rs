@@ -367,7 +367,7 @@ impl Queue {
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
         state.set_policy(policy(settings, has_delays, memory));
-        // The earliest of the cluster's clocks, if this node's is in doubt.
+        // The time is the earliest of the cluster's clocks if this node's clock is suspect.
         if has_delays && let Some(time) = self.clock.expiry_time(self.clock.now()) {
             state.set_time(time);
         }

@@ -1,4 +1,4 @@
-//! Cuts batches down to the records that a member has acquired, so that a job does not cost its
+//! Trims batches down to the records that a member has acquired, so that a job does not cost its
 //! whole batch. The result looks like a batch after compaction.
 
 use super::state::Acquired;

@@ -41,7 +41,7 @@ impl Waiters {
     }
 }
 
-/// One fetch's place in the line.
+/// One fetch's position among the waiting fetches.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     waiters: Arc<Waiters>,

@@ -3,7 +3,7 @@
 //! A row names a request type, its authorisation rule, and how [`cost`] bounds its response. The
 //! handler is the module of the same name, and an `estimated` row has a function of that name in
 //! `handlers::estimates`. Every row runs the same steps: decode, reserve, authorise, handle, audit,
-//! throttle, encode, pay.
+//! throttle, encode, charge the memory.
 
 use std::sync::Arc;
 
@@ -35,8 +35,8 @@ macro_rules! commands {
     };
 }
 
-/// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs. A reply pays
-/// for its memory as a part of its carrier's response.
+/// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs. A reply is
+/// charged for its memory as a part of its carrier's response.
 pub(super) static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::VERIFY_TAG, Administrator, Alone => commands::verify;
     DescribeCluster, tags::STOP_TAG, Observer, Alone => commands::stop_check;
@@ -56,7 +56,7 @@ pub(super) static COMMANDS: &[Command] = commands! {
 macro_rules! apis {
     ($with:ident) => { $with! {
         // Produce and these handlers check Write or Read for each topic, and charge its bytes. They
-        // pay for records before they read them.
+        // reserve memory for records before they read them.
         data {
             fetch::FetchRequest;
             share_fetch::ShareFetchRequest;

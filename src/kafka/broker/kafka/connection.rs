@@ -328,7 +328,7 @@ async fn read_requests(
             () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
         drop(frame.admission);
-        sends_large_batch = matches!(&outcome, Outcome::ResponseFrame(ResponseFrame { lease: Some(it), .. }) if it.is_joint());
+        sends_large_batch = matches!(&outcome, Outcome::ResponseFrame(ResponseFrame { lease: Some(lease), .. }) if lease.is_joint());
         let is_last = matches!(&outcome, Outcome::ResponseFrame(encoded) if encoded.is_last);
         let outcome = match outcome {
             Outcome::ResponseFrame(encoded) => QueuedOutcome::ResponseFrame(encoded),

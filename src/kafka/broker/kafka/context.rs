@@ -14,7 +14,7 @@ use purlin_metadata::state::configs::StaticConfigs;
 use purlin_replication::partition;
 use purlin_settings::config::BrokerConfig;
 
-/// The rooms below, as the client port reaches them. Cheap to clone.
+/// Handles to the services that the client port calls. They are cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// This node.

@@ -1,12 +1,13 @@
-//! What a response costs in memory and CPU, and how it pays.
+//! What a response costs in memory and CPU, and how that cost is bounded.
 //!
 //! Each row of the API table says which of two ways bounds its response:
 //!
 //! - `estimated`: the request only reads, and its response grows with the stored state. It waits
 //!   for the estimated memory, and is then built in turns, beside the threads that serve clients.
 //! - `measured`: the request changes something, or may wait for other members or nodes, so it
-//!   reserves nothing. Its response pays once it is encoded. If it cannot, the connection closes.
-//!   One that is not much larger than its request, as that of a commit, is paid for by the request.
+//!   reserves nothing. Its response is charged once it is encoded. If that fails, the connection
+//!   closes. One that is not much larger than its request, as that of a commit, is covered by the
+//!   request's reservation.
 //!
 //! Invariants: a response above [`RESPONSE_BYTES_FREE`] holds a lease until it is written. A turn
 //! is held for one poll, never across a wait.
@@ -111,7 +112,7 @@ pub(super) async fn build(
     charge(broker, Some(reservation), response)
 }
 
-/// Pays for the response to a `measured` request.
+/// Reserves memory for the response to a `measured` request.
 pub(super) fn measure(broker: &Broker, call: &Call, response: ResponseFrame) -> Outcome {
     if response.bytes() <= call.frame_bytes * ECHO_WEIGHT {
         return Outcome::ResponseFrame(response);
@@ -119,7 +120,7 @@ pub(super) fn measure(broker: &Broker, call: &Call, response: ResponseFrame) -> 
     charge(broker, None, response)
 }
 
-/// Pays for an encoded response until it is written.
+/// Reserves memory for an encoded response until it is written.
 fn charge(broker: &Broker, reserved: Option<Reservation>, response: ResponseFrame) -> Outcome {
     let pools = &broker.hooks.pools;
     match pools.responses.settle(reserved, response.bytes()) {

@@ -1,6 +1,6 @@
 //! Turns for work whose cost a producer controls: decompression, validation and recompression.
 //!
-//! Work begins with a small allowance of memory. What exceeds it starts again in a second lane, so
+//! Work begins with a small budget of memory. What exceeds it starts again in a second queue, so
 //! that a few huge batches delay only each other.
 
 use purlin_base::env::spawn;
@@ -28,7 +28,7 @@ pub(super) struct Decoders {
 #[derive(Debug)]
 struct DecoderPool {
     turns: Turns,
-    /// The allowance of one turn.
+    /// The memory budget of one turn.
     bytes: usize,
 }
 
@@ -82,7 +82,7 @@ impl Decoder<'_> {
         self.pools.small.turns.take(self.owner).await
     }
 
-    /// Runs `work` with an allowance of bytes, and with a larger one if it `needs_more`.
+    /// Runs `work` with a budget of bytes, and with a larger one if it `needs_more`.
     pub async fn run<T>(self, mut work: impl FnMut(usize) -> T, needs_more: fn(&T) -> bool) -> T {
         let first = self.pools.small.run(self.owner, &mut work).await;
         if needs_more(&first) { self.pools.large.run(self.owner, work).await } else { first }

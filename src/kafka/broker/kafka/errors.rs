@@ -1,4 +1,4 @@
-//! The one place where errors of other rooms become Kafka's codes.
+//! Maps the errors of all other modules to Kafka's codes.
 //!
 //! Invariant: a code is only sent where Kafka sends it. Clients treat others as fatal: Java ends a
 //! consumer on REQUEST_TIMED_OUT in a fetch, and producers lose count of their sequences on
@@ -19,7 +19,7 @@ pub(super) struct ProduceFailure {
     pub(super) code: ErrorCode,
     /// About the batch, for people (Produce 8 and later).
     pub(super) message: Option<String>,
-    /// About single records, by their place in the batch (Produce 8 and later).
+    /// Errors of single records, by their index in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
     /// The age of the idempotency key whose expiry makes room for a refused one.
     pub(super) key_age_ms: Option<u32>,
@@ -128,12 +128,12 @@ pub(super) fn list_offsets_code(error: &partition::Error, version: i16) -> Error
     }
 }
 
-/// The code for a coordinator that did not answer.
+/// The code for a coordinator that did not respond.
 pub(super) fn coordinator_code(error: &purlin_coordinator::Error) -> ErrorCode {
     error.code()
 }
 
-/// The code for a proposal that got no answer.
+/// The code for a proposal that got no response.
 pub(super) fn metadata_code(error: &purlin_metadata::Error) -> ErrorCode {
     use purlin_metadata::Error as E;
     match error {

@@ -44,7 +44,7 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    /// How many of 20 earlier requests for the whole lane are served before a later one.
+    /// How many of 20 earlier requests for the whole budget are served before a later one.
     async fn served_before(owner: &str, bytes: usize) -> usize {
         let budget = FairBudget::new(MIB);
         let held = budget.take("crowd", MIB).await;

@@ -1,15 +1,15 @@
 //! Incremental fetches (KIP-227): what a consumer fetches is remembered, so that its requests and
-//! our answers only carry what changed.
+//! the responses only carry what changed.
 //!
 //! Invariants:
-//! - Sessions and the partitions in them are bounded; when there is no room, a fetch is answered
+//! - Sessions and the partitions in them are bounded; when the cache is full, a fetch is answered
 //!   without a session (id 0), which every client understands.
 //! - Session ids are random, so that a client with a session of an earlier process never hits one
 //!   of this process by chance.
 //! - A partition that was answered with an error is answered again next time, whether or not it
 //!   changed.
 //!
-//! Must never: read a partition or build a response; see `handlers::fetch`.
+//! This module never reads a partition or builds a response: `handlers::fetch` does both.
 
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use purlin_security::access::Principal;
 const FETCH_SESSIONS_MAX: usize = 1_000;
 /// Partitions over all remembered fetch sessions of a node.
 const FETCH_SESSION_PARTITIONS_MAX: usize = 1_000_000;
-/// Milliseconds without use after which a fetch session may make room for another.
+/// Milliseconds without use after which a fetch session may be evicted for another.
 const FETCH_SESSION_IDLE_MS: u64 = 120_000;
 
 /// The id that means "no session".
@@ -64,12 +64,12 @@ pub(super) struct Wanted {
     pub(super) last_fetched_epoch: LeaderEpoch,
 }
 
-/// What the answer for one partition held, as far as sessions care.
+/// What the response for one partition held, as far as sessions care.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// High watermark in the answer.
+    /// High watermark in the response.
     pub(super) high_watermark: Offset,
-    /// Log start offset in the answer.
+    /// Log start offset in the response.
     pub(super) log_start_offset: Offset,
     /// Whether there are records.
     pub(super) has_records: bool,
@@ -182,7 +182,7 @@ struct Session {
 /// Partitions in the order in which they are to be served: one that got data goes to the end.
 #[derive(Debug, Default)]
 struct Ordered {
-    /// With its place, which counts up.
+    /// Each partition is stored with its rank, which counts up.
     by_key: HashMap<PartitionKey, (u64, Cached)>,
     next_rank: u64,
 }
@@ -190,7 +190,7 @@ struct Ordered {
 #[derive(Debug, Clone, Copy)]
 struct Cached {
     wanted: Wanted,
-    /// What the client was told last; `NONE` forces an answer.
+    /// What the client was told last; `NONE` forces a response.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
@@ -237,11 +237,11 @@ impl Ordered {
 }
 
 impl Cached {
-    /// Takes note of an answer. Says whether the client must be sent it.
+    /// Records a response. Returns whether the client must be sent it.
     fn note(&mut self, seen: &Seen) -> bool {
         let changed = self.high_watermark != seen.high_watermark
             || self.log_start_offset != seen.log_start_offset;
-        // After an error the next answer counts as changed, so that the client learns it is over.
+        // After an error the next response counts as changed, so that the client learns it is over.
         self.high_watermark = if seen.has_error { Offset::NONE } else { seen.high_watermark };
         self.log_start_offset = seen.log_start_offset;
         changed || seen.has_records || seen.has_error || seen.has_news
@@ -259,7 +259,7 @@ impl Default for SessionCache {
 }
 
 impl SessionCache {
-    /// A cache with room for so many sessions, and partitions over all of them.
+    /// A cache with capacity for so many sessions, and partitions over all of them.
     pub(super) fn new(sessions_max: usize, partitions_max: usize) -> Self {
         Self { inner: Mutex::default(), sessions_max, partitions_max }
     }

@@ -204,7 +204,7 @@ fn poll_accept(
 }
 
 fn configure(socket: &TcpStream) -> io::Result<()> {
-    // Answers are written whole; waiting for more to fill a segment only adds delay.
+    // Responses are written whole; waiting for more to fill a segment only adds delay.
     socket.set_nodelay(true)?;
     // A client whose machine vanished would hold its descriptor until the idle timeout.
     let keepalive = TcpKeepalive::new()

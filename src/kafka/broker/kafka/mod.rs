@@ -1,17 +1,17 @@
 //! The client port: Kafka's protocol over TCP or TLS.
 //!
-//! Floor 5. `listener` accepts, `login` and `sasl` authenticate,
-//! `frame` and `connection` carry requests in and answers out in
+//! `listener` accepts, `login` and `sasl` authenticate,
+//! `frame` and `connection` carry requests in and responses out in
 //! order, `dispatch` checks versions and finds the handler, `handlers` hold one file per API,
-//! `cost` makes their responses pay for memory and CPU, and `errors` turns the errors of other
-//! rooms into Kafka's codes.
+//! `cost` bounds the memory and CPU of their responses, and `errors` turns the errors of other
+//! modules into Kafka's codes.
 //!
 //! Invariants: whatever a peer sends, it costs bounded memory and at worst its own connection;
-//! answers leave in the order of their requests; an error code that Kafka would not give for an
+//! responses leave in the order of their requests; an error code that Kafka would not give for an
 //! API and version is never sent.
 //!
-//! Must never: decide about replication, storage or metadata; it asks those rooms, and says what
-//! they said.
+//! The port decides nothing about replication, storage or metadata. It calls those layers, and
+//! reports their results.
 
 mod access;
 mod apis;
@@ -89,8 +89,8 @@ const FRAME_STALL_MS_MAX: u64 = 30_000;
 /// Milliseconds without progress after which a reader is given up.
 const WRITE_STALL_MS_MAX: u64 = 60_000;
 
-/// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It returns
-/// once every connection has ended. Answers that are owed by then are still written, within
+/// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It
+/// returns once every connection has ended. Responses that are pending are still written, within
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
 pub fn serve(
     context: Context,

@@ -18,11 +18,11 @@ const BUDGET_BYTES_PER_ITEM: u64 = 1024;
 
 #[derive(Debug)]
 pub struct Pools {
-    /// Pays for a request until its response is written.
+    /// The memory that a request holds until its response is written.
     pub(super) requests: Budget,
     /// The part of it that incomplete requests may take.
     pub(super) intake: Intake,
-    /// Pays for responses on their way out.
+    /// The memory for responses on their way out.
     pub(super) responses: Responses,
     pub(super) builders: Builders,
     /// The most topics, partitions and other small items that one request may name.
@@ -82,7 +82,8 @@ impl Pools {
         self.intake.stagnation(&self.requests, is_oversize).await;
     }
 
-    /// Notes that a connection is closed because its response cannot pay, and returns the reason.
+    /// Notes that a connection is closed because its response got no memory, and returns the
+    /// reason.
     pub(super) fn refuse_response(&self, bytes: usize) -> String {
         self.evictions.fetch_add(1, Ordering::Relaxed);
         format!("there is no memory for its response of {bytes} bytes")

@@ -25,11 +25,11 @@ pub trait Registry: Debug + Send + Sync {
 /// Why a batch did not pass validation.
 #[derive(Debug)]
 pub enum Rejection {
-    /// Each record's place in the batch, and the reason.
+    /// Each record's index in the batch, and the reason.
     Records(Vec<(usize, String)>),
     Malformed(String),
     /// It decompresses to more than this many bytes.
     TooLarge(usize),
-    /// The registry did not answer, so the producer should retry.
+    /// The registry did not respond, so the producer should retry.
     Unavailable(String),
 }

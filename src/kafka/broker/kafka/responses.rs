@@ -66,7 +66,7 @@ impl Responses {
         self.pool.try_take_some(bytes, least)
     }
 
-    /// Waits for room for one `batch`, and takes up to `bytes` if they are free. The lease of a
+    /// Waits for memory for one `batch`, and takes up to `bytes` if they are free. The lease of a
     /// large batch is [joint](Lease::is_joint), and may be smaller than the batch.
     pub(super) async fn take(&self, bytes: usize, batch: usize) -> Lease {
         if batch <= LARGE_RESPONSE_BYTES {
@@ -76,7 +76,8 @@ impl Responses {
         self.pool.take(permit.bytes()).await.join(permit)
     }
 
-    /// Waits for room for a response of about `bytes`. One that exceeds its lane takes all of it.
+    /// Waits for memory for a response of about `bytes`. One that exceeds its share of the pool
+    /// takes all of it.
     pub(super) async fn reserve(&self, owner: &str, bytes: usize) -> Reservation {
         let sub_pool = if self.is_modest(bytes) { &self.modest } else { &self.large };
         let sub_pool = sub_pool.take(owner, bytes).await;
@@ -120,7 +121,7 @@ impl Responses {
     }
 }
 
-/// Judges the progress of one write, step by step.
+/// Checks the progress of one write, step by step.
 pub(super) struct Watch<'a> {
     responses: &'a Responses,
     leased: usize,

@@ -22,8 +22,8 @@ pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
     Some(header.total_bytes()).filter(|bytes| *bytes >= DROPPED_BYTES_MIN)
 }
 
-/// If `frame` ends within a batch that does not fit, cuts that down to its header. Returns how many
-/// of the `missing` bytes belong to the batch, and have to be discarded.
+/// If `frame` ends within a batch that does not fit, truncates that down to its header. Returns how
+/// many of the `missing` bytes belong to the batch, and have to be discarded.
 pub(super) fn truncate_oversized(
     frame: &mut BytesMut,
     missing: usize,

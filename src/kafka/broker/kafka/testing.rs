@@ -1,4 +1,4 @@
-//! A cluster's metadata to ask handlers about, without a cluster.
+//! A cluster's metadata to test handlers with, without a cluster.
 
 use super::view::View;
 use purlin_base::types::{
@@ -121,7 +121,7 @@ impl Cluster {
         Image::of(ClusterId([7; 16]), self.state.clone(), self.index + 1, self.controller)
     }
 
-    /// What broker `here` tells.
+    /// What broker `here` reports.
     pub(super) fn view<'a>(&self, image: &'a Image, here: i32) -> View<'a> {
         View { image, here: NodeId(here), listener: LISTENER, isolated: false }
     }

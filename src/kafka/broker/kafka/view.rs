@@ -1,4 +1,4 @@
-//! The cluster as clients may be told of it.
+//! The cluster as it may be reported to clients.
 //!
 //! Invariants: only live brokers are named, and those that left just now, and never none at all; the controller that is named is
 //! one of them; a node that has lost the cluster never names itself as a leader. Clients live by
@@ -17,7 +17,7 @@ use purlin_metadata::Image;
 use purlin_metadata::state::configs::advertised;
 use purlin_metadata::state::{Broker, Endpoint, Partition};
 
-/// One image, as this node tells of it on one listener.
+/// One image, as this node reports it on one listener.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
     pub(super) image: &'a Image,
@@ -67,7 +67,7 @@ pub(super) struct LeaderHint {
 }
 
 impl<'a> View<'a> {
-    /// What this node tells now.
+    /// What this node reports now.
     pub(super) fn of(context: &'a Context, call: &'a Call, image: &'a Image) -> Self {
         Self {
             image,

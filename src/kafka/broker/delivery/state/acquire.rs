@@ -291,7 +291,7 @@ impl SharePartition {
     }
 
     /// Offers all batches of a read from `from` on. Locks records for `take`, and finishes the
-    /// offsets that have no deliverable record. Returns the places of the batches to send.
+    /// offsets that have no deliverable record. Returns the indexes of the batches to send.
     pub(crate) fn acquire(
         &mut self,
         take: &mut Take,

@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 /// The third byte of a request (after an API key) says what to do with it.
 #[derive(Debug, Default)]
 struct Script {
-    /// Lets the answers that wait go.
+    /// Releases the responses that wait.
     release: Notify,
     /// Requests handled.
     handled: AtomicUsize,
-    /// Bytes of each large answer.
+    /// Bytes of each large response.
     large_bytes: usize,
 }
 
@@ -252,7 +252,7 @@ async fn a_slow_reader_is_read_from_no_more_and_then_closed() {
     let mut setup = setup(script, patient()).await;
     let requests = frame(b'b', b"").repeat(200);
     setup.client.write_all(&requests).await.expect("sent");
-    // It reads nothing: after a few answers no request is taken any more, then it is given up.
+    // It reads nothing: after a few responses no request is taken any more, then it is given up.
     setup.ended.await.expect("no panic").expect("no panic");
     let handled = setup.script.handled.load(Ordering::SeqCst);
     assert!((1..10).contains(&handled), "{handled} requests were handled for a reader that stands");

@@ -10,7 +10,7 @@ use purlin_coordinator::txn::{Operation, Producer};
 
 const FENCED_SINCE: i16 = 2;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -22,7 +22,7 @@ pub(in crate::kafka) fn is_barred(version: i16, topic: &str) -> bool {
     version < BATCHED_SINCE && common::is_internal(topic)
 }
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

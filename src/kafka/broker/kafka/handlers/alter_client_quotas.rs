@@ -11,7 +11,7 @@ use purlin_base::protocol::messages::alter_client_quotas::{
 };
 use purlin_security::access::{Change, Entity, Quota, QuotaKind};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::alter_configs::{
 };
 use purlin_metadata::state::ConfigChange;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -11,7 +11,7 @@ use purlin_base::protocol::messages::alter_partition_reassignments::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::state::{AlterReassignments, Command, Reassignment, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

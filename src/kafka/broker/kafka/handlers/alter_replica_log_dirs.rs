@@ -13,7 +13,7 @@ use purlin_base::types::PartitionIndex;
 
 use super::common;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

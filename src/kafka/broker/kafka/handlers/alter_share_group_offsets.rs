@@ -24,21 +24,21 @@ pub(in crate::kafka) async fn handle(
         let topic = image.topic_by_name(&requested.topic_name);
         let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
         let mut partitions = Vec::new();
-        for it in requested.partitions {
-            let partition = it.partition_index;
+        for change in requested.partitions {
+            let partition = change.partition_index;
             let mut row =
                 AlteredSharePartition { partition_index: partition, ..Default::default() };
             if topic.is_some_and(|topic| topic.partition(partition).is_some()) {
                 let finished =
-                    it.finished.iter().map(|range| (range.first_offset, range.last_offset));
-                let start = it.start_offset;
+                    change.finished.iter().map(|range| (range.first_offset, range.last_offset));
+                let start = change.start_offset;
                 let finished = finished.collect();
                 resets.push(Reset {
                     topic: topic_id,
                     partition,
                     start,
                     finished,
-                    keeps_finished: it.unknown_tagged_fields.get(KEEPS_FINISHED_TAG).is_some(),
+                    keeps_finished: change.unknown_tagged_fields.get(KEEPS_FINISHED_TAG).is_some(),
                 });
             } else {
                 refuse(&mut row, ErrorCode::UnknownTopicOrPartition.into());

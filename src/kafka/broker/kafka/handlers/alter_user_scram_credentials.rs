@@ -18,7 +18,7 @@ use purlin_security::access::{
     Change, Membership, Rules, ScramCredential, ScramMechanism, check_user_name,
 };
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

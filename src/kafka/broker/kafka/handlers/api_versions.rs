@@ -46,7 +46,7 @@ pub(in crate::kafka) fn refuse_version(call: &Call) -> ResponseFrame {
     oldest.response::<ApiVersionsRequest>(&response)
 }
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

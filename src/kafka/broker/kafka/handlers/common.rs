@@ -31,7 +31,7 @@ pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The client id under which Kafka's own tools write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// Time between two looks at a partition that has no room for another watcher.
+/// Time between two looks at a partition that has no capacity for another watcher.
 pub(super) const UNWATCHED_LOOK: Duration = Duration::from_millis(100);
 
 /// Longest wait for another node to take up what it was given.
@@ -187,7 +187,7 @@ pub(super) async fn until_served(context: &Context, names: &[String], deadline: 
     }
     let within = deadline.saturating_duration_since(Instant::now());
     join_all(others.iter().map(|leader| {
-        // A leader that does not answer will not do so sooner for its topics' being new.
+        // A leader that does not respond will not do so sooner for its topics' being new.
         context.metadata.wait_taken_up(*leader, applied_count, within.min(OWNER_WAIT))
     }))
     .await;

@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::consumer_group_heartbeat::{
 };
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::create_acls::{
 };
 use purlin_security::access::{Acl, Change};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

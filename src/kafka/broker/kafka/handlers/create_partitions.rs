@@ -17,7 +17,7 @@ use purlin_metadata::state::{Command, CreatePartitions, MorePartitions, Response
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 3;
 
-/// Answers the request. Every topic that was asked for appears once.
+/// Handles the request. Every requested topic appears once.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

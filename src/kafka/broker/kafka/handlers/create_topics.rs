@@ -27,7 +27,7 @@ const QUOTA_ERROR_SINCE: i16 = 6;
 /// take about a quarter of that.
 const POOL_BYTES_PER_TOPIC: usize = 32 * 1024;
 
-/// Answers the request. Every topic that was asked for appears once.
+/// Handles the request. Every requested topic appears once.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -17,7 +17,7 @@ pub(in crate::kafka) trait TokenRequest: Request {
     fn refusal(self, error_code: ErrorCode, user: &str) -> Self::Response;
 }
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle<R: TokenRequest>(
     _: &Broker,
     call: &Call,

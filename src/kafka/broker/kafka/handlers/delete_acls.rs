@@ -18,7 +18,7 @@ use purlin_security::access::{Acl, Change};
 
 type Matches = Result<Vec<Arc<Acl>>, Refused>;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::delete_groups::{
 };
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -29,7 +29,7 @@ use purlin_metadata::state::Refusal;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
 use purlin_replication::partition::Partition;
 
-/// Answers the request, once the records are gone from every replica that is alive.
+/// Responds once the records are gone from every replica that is alive.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

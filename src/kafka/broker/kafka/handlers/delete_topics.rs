@@ -24,7 +24,7 @@ const DISABLED_SINCE: i16 = 3;
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 5;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

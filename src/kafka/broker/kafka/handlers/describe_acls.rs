@@ -10,7 +10,7 @@ use purlin_base::protocol::messages::describe_acls::{
 };
 use purlin_security::access::{Acl, AclFilter, Acls};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -19,7 +19,7 @@ const MATCH_ANY: i8 = 2;
 /// The parts that an entity must have; `None` accepts any name, and the default.
 type Filter = BTreeMap<EntityType, Option<EntityName>>;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

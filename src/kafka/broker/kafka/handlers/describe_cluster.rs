@@ -21,7 +21,7 @@ const BROKERS: i8 = 1;
 /// Endpoints of the nodes that vote.
 const CONTROLLERS: i8 = 2;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
@@ -59,7 +59,7 @@ fn row(address: NodeAddress, is_fenced: bool) -> DescribeClusterBroker {
     }
 }
 
-/// The answer; with the voters if those were asked for.
+/// Builds the response, with the voters if those were requested.
 fn describe(
     view: View<'_>,
     request: &DescribeClusterRequest,

@@ -35,7 +35,7 @@ const CONFIGS_MIN: usize = 8;
 /// What backups and mirrors ask by name, beside the configs of a topic or broker.
 const DERIVED_CONFIGS: [&str; 3] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG, KEPT_SETTINGS.name];
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: what the partitions take on disk here, and how much room is left (KIP-113,
+//! DescribeLogDirs: what the partitions take on disk here, and how much space is left (KIP-113,
 //! KIP-827).
 
 use purlin_base::ordered::CollectTree as _;
@@ -16,7 +16,7 @@ use purlin_base::types::TopicPartition;
 use purlin_metadata::Image;
 use purlin_replication::partition::Partition;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

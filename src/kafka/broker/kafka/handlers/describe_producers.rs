@@ -14,7 +14,7 @@ use purlin_metadata::Image;
 use purlin_replication::partition::Error;
 use purlin_storage::ActiveProducer;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -17,7 +17,7 @@ const LISTENER: &str = "RPC";
 /// The one partition of the log.
 const PARTITION: PartitionIndex = PartitionIndex(0);
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -16,7 +16,7 @@ use purlin_base::types::{NodeId, PartitionIndex, TopicName};
 use purlin_metadata::state::{Partition, Topic};
 use purlin_security::access::{Operation, Resource};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

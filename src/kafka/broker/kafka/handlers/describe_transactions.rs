@@ -8,7 +8,7 @@ use purlin_base::protocol::messages::describe_transactions::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_coordinator::txn::{Operation, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -14,7 +14,7 @@ use purlin_base::protocol::messages::describe_user_scram_credentials::{
 use purlin_base::protocol::{ApiKey, ErrorCode, Str};
 use purlin_security::access::{MembershipList, Rules, ScramMechanism, audit};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

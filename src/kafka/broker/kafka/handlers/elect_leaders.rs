@@ -19,7 +19,7 @@ const KINDS_SINCE: i16 = 1;
 /// The partitions of a request, each once; `None` for all.
 type RequestedPartitions = Option<BTreeSet<(String, PartitionIndex)>>;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -8,7 +8,7 @@ use purlin_coordinator::txn::{Operation, Producer};
 const FENCED_SINCE: i16 = 2;
 const EPOCH_BUMP_SINCE: i16 = 5;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

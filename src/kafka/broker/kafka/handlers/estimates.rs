@@ -3,7 +3,7 @@
 //!
 //! An estimate runs before the request has a turn, so it builds nothing and copies no state. It
 //! first removes repeated names, which Kafka would answer again. A response that turns out larger
-//! than its estimate pays as a `measured` one does.
+//! than its estimate is charged as a `measured` one is.
 
 use super::common;
 use super::describe_configs::{merge_repeats, resource_bytes};

@@ -28,7 +28,7 @@ pub(in crate::kafka) const NO_PORT: i32 = -1;
 /// First version with several keys in one request.
 pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -18,7 +18,7 @@ const GROUPS_PER_TURN: usize = 64;
 /// alter configs. Without access control everything is allowed.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// The bits to answer with, if they were asked for.
+/// The bits to respond with, if they were requested.
 pub(super) fn operations(included: bool) -> i32 {
     if included { GROUP_OPERATIONS } else { i32::MIN }
 }
@@ -73,7 +73,7 @@ pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
     if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
 }
 
-/// Asks the coordinator of `group`, and takes the answer out of its envelope.
+/// Asks the coordinator of `group`, and takes the response out of its envelope.
 pub(super) async fn send_request<T>(
     broker: &Broker,
     call: &Call,
@@ -86,10 +86,12 @@ pub(super) async fn send_request<T>(
         return Err(ErrorCode::NotCoordinator);
     }
     let addition = match &request {
-        Request::JoinGroup(it) => Some(member(call, it.member_id.is_empty())),
+        Request::JoinGroup(join) => Some(member(call, join.member_id.is_empty())),
         Request::SyncGroup(_) => Some(member(call, false)),
-        Request::ConsumerGroupHeartbeat(it) => Some(member(call, it.member_epoch == 0)),
-        Request::OffsetCommit(it) => Some(Addition::Offsets(&it.topics)),
+        Request::ConsumerGroupHeartbeat(heartbeat) => {
+            Some(member(call, heartbeat.member_epoch == 0))
+        }
+        Request::OffsetCommit(commit) => Some(Addition::Offsets(&commit.topics)),
         _ => None,
     };
     addition
@@ -137,7 +139,7 @@ pub(super) async fn request_each<T: Wire>(
     describe_each(broker, call, names, describe, |name, refusal| missing(name, refusal.code)).await
 }
 
-/// What one answer about several groups may hold: a request of few bytes may ask for many.
+/// What one response about several groups may hold: a request of few bytes may ask for many.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
     left: usize,

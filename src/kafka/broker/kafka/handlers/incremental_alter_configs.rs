@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::incremental_alter_configs::{
 };
 use purlin_metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

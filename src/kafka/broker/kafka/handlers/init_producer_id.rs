@@ -12,7 +12,7 @@ use purlin_coordinator::txn::{Operation, Producer};
 
 const FENCED_SINCE: i16 = 4;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -5,7 +5,7 @@ use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

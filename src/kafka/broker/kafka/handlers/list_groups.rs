@@ -6,7 +6,7 @@ use crate::kafka::errors;
 use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -26,7 +26,7 @@ use purlin_replication::partition::{Isolation, ListedOffset, OffsetSpec};
 /// The replica id of tools that compare replicas. Any replica responds, from its whole log.
 const DEBUGGING_REPLICA: NodeId = NodeId(-2);
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
@@ -161,7 +161,7 @@ async fn look_up(
         });
     }
     if broker.context.metadata.may_be_fenced() {
-        // Another may lead by now, and be ahead: positions must never go back.
+        // Another node may lead by now, and be ahead: positions must never go back.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     partition

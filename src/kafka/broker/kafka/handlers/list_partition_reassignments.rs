@@ -13,7 +13,7 @@ use purlin_base::types::PartitionIndex;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 
-/// Answers the request. A partition that does not move, or does not exist, is left out.
+/// Handles the request. A partition that does not move, or does not exist, is left out.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -11,7 +11,7 @@ use purlin_coordinator::limits::GROUP_PATTERN_WORK_PER_STEP;
 use purlin_coordinator::txn::Filter;
 use purlin_coordinator::txn::record::State;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

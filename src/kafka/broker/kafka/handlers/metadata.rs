@@ -35,11 +35,11 @@ const TOPIC_IDS_SINCE: i16 = 12;
 /// First version with an error for a leader that has no such listener.
 const LISTENER_ERROR_SINCE: i16 = 6;
 
-/// How long an answer waits for news of a leader whose connections just broke.
+/// How long a response waits for news of a leader whose connections just broke.
 const SUSPICION_WAIT: Duration =
     Duration::from_millis(purlin_metadata::limits::METADATA_SUSPICION_MS.unsigned_abs());
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Arc<Broker>,
     call: &Call,
@@ -58,7 +58,7 @@ pub(in crate::kafka) async fn handle(
         let topics =
             Lookup { broker, call, view, mode: mode.as_ref(), turn, version: call.version };
         let topics = topics.topics(&request);
-        // A leader that may be gone: better told a moment later than wrong.
+        // A leader may be gone, and a slightly later response is better than a wrong one.
         let suspected_nodes = context.metadata.suspected_nodes();
         let left = deadline.saturating_duration_since(Instant::now());
         if !names_leader(&topics, &suspected_nodes)

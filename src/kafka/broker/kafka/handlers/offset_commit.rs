@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::offset_commit::{
 };
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
@@ -25,7 +25,7 @@ pub(in crate::kafka) async fn handle(
     result.await.unwrap_or_else(|error_code| refused(&topics, error_code))
 }
 
-/// The same error for every partition: the response has no other place for it.
+/// Every partition gets the same error, because the response has no other field for it.
 pub(in crate::kafka) fn refused(
     topics: &[OffsetCommitTopic],
     error_code: ErrorCode,

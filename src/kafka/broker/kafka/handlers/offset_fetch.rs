@@ -27,7 +27,7 @@ const UNSTABLE_SINCE: i16 = 7;
 /// librdkafka's `RD_KAFKA_OFFSET_STORED`. Like -1, it is no offset to other clients.
 const OFFSET_TO_BE_FETCHED: Offset = Offset(-1000);
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
@@ -168,7 +168,7 @@ async fn one_group(
     let result = fetch(broker, call, group, request.require_stable).await;
     let failed = result.error_code != ErrorCode::None;
     let topics = if failed && call.version < GROUP_ERROR_SINCE {
-        // That version has room for errors in the rows alone.
+        // That version has error fields in the rows alone.
         requested
             .into_iter()
             .flatten()

@@ -18,7 +18,7 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_coordinator::roles::Role;
 use purlin_metadata::Image;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

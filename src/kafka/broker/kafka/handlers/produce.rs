@@ -401,10 +401,15 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
         let mut partition_responses = Vec::with_capacity(topic.rows.len());
         for (index, row) in topic.rows {
             let key_field = match &row {
-                Row::Done(it)
-                    if topic.has_keys && it.duplicate && it.base_offset != Offset::NONE =>
+                Row::Done(appended)
+                    if topic.has_keys
+                        && appended.duplicate
+                        && appended.base_offset != Offset::NONE =>
                 {
-                    Some((KEY_RECORDS_TAG, it.last_offset.next().since(it.base_offset) as usize))
+                    Some((
+                        KEY_RECORDS_TAG,
+                        appended.last_offset.next().since(appended.base_offset) as usize,
+                    ))
                 }
                 Row::Failed(failure) => failure.key_age_ms.map(|ms| (KEY_AGE_TAG, ms as usize)),
                 _ => None,

@@ -84,7 +84,7 @@ impl Job {
         batch: &Bytes,
         decoder: Decoder<'_>,
     ) -> Result<Bytes, ProduceFailure> {
-        // Half of the allowance is for the result.
+        // Half of the budget is for the result.
         let work = |bytes: usize| self.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
         decoder
             .run(work, |done| {

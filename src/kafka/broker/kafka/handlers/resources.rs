@@ -73,7 +73,7 @@ pub(super) struct ResourceRequest {
     pub(super) change: Result<ConfigChange, Refused>,
 }
 
-/// What became of one resource, with the fields that both kinds of answers have.
+/// What became of one resource, with the fields that both kinds of responses have.
 pub(super) struct Altered {
     /// The code.
     pub(super) error_code: ErrorCode,
@@ -126,8 +126,8 @@ fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     }
 }
 
-/// As [`resource`], to be told of. What a broker was started with only that broker knows, so it
-/// tells of itself alone; what is set while it runs is the whole cluster's knowledge, and any node
+/// As [`resource`], to be described. What a broker was started with only that broker knows, so it
+/// describes itself alone; what is set while it runs is the whole cluster's knowledge, and any node
 /// changes it.
 pub(super) fn described_resource(
     kind: i8,
@@ -146,7 +146,7 @@ pub(super) fn described_resource(
 }
 
 /// Proposes the alterations that were understood, and gives every resource its outcome, in the
-/// order asked.
+/// order requested.
 pub(super) async fn alter(
     broker: &Broker,
     call: &Call,

@@ -19,7 +19,7 @@ const WAIT_MS_MAX: u64 = 10_000;
 /// Without a controller the deletion fails anyway, so this wait only delays that error.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-/// The metadata by which to judge a deletion. The caller may just have set or lifted a topic's
+/// The metadata by which to validate a deletion. The caller may just have set or lifted a topic's
 /// protection through another node.
 pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
     broker.context.metadata.current_image(CATCH_UP_MAX).await

@@ -15,8 +15,10 @@ pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Requ
     };
     match groups::with_quorum(broker, update).await {
         Ok(()) => Response::default(),
-        Err(it) => {
-            Response { error_code: it.code, error_message: Some(it.message), ..Default::default() }
-        }
+        Err(error) => Response {
+            error_code: error.code,
+            error_message: Some(error.message),
+            ..Default::default()
+        },
     }
 }

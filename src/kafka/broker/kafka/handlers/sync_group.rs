@@ -5,7 +5,7 @@ use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_coordinator::{Request, Response};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

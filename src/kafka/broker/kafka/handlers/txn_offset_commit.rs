@@ -17,7 +17,7 @@ use std::sync::Arc;
 const ABORTABLE_SINCE: i16 = 4;
 const ADDS_PARTITION_SINCE: i16 = 5;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

@@ -8,7 +8,7 @@ use purlin_base::protocol::messages::unregister_broker::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_metadata::state::{Command, Response, UnregisterBroker};
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -25,7 +25,7 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 
 type Outcome = Result<(), (ErrorCode, String)>;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,

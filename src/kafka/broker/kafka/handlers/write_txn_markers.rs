@@ -11,7 +11,7 @@ use purlin_base::protocol::messages::write_txn_markers::{
 use purlin_base::types::PartitionIndex;
 use purlin_replication::partition::Marker;
 
-/// Answers the request.
+/// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     _: &Call,

@@ -1,4 +1,4 @@
-//! What the view tells, and what it must never tell.
+//! Tests what the view reports to clients, and what it must hide.
 
 use super::*;
 use crate::kafka::testing::{Cluster, LISTENER, partition};

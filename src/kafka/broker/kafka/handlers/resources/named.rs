@@ -62,7 +62,7 @@ pub(in super::super) fn describe(
     resource.definitions(set).map(row).collect()
 }
 
-/// Keeps the last quarter of the places from users who have added much.
+/// Keeps the last quarter of the capacity from users who have added much.
 fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
     let is_crowded = count > named::RESOURCES_MAX / 4 * 3;
     if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_crowded) {

@@ -144,7 +144,7 @@ impl Slot {
     }
 }
 
-/// Returns the partitions with their outcomes, and the lease that pays for their records.
+/// Returns the partitions with their outcomes, and the lease that covers their records.
 pub(super) async fn acquire(
     scope: &Scope<'_>,
     params: &AcquireParams,
@@ -179,7 +179,8 @@ pub(super) async fn acquire(
         } else if slots.iter().any(|slot| slot.has_records)
             && (is_last || has_enough(&slots, params))
         {
-            // A batch that is larger than all limits is returned alone, so one batch is paid for.
+            // A batch that is larger than all limits is returned alone, so memory for one batch is
+            // reserved.
             let mut least = BATCH_BYTES_MAX_DEFAULT as usize;
             lease = loop {
                 match take(scope, params, &mut slots, &wake, least).await {
@@ -233,7 +234,7 @@ fn has_enough(slots: &[Slot], params: &AcquireParams) -> bool {
         })
 }
 
-/// Fails with the size of the first batch, if that exceeds both `least` and what it paid for.
+/// Fails with the size of the first batch, if that exceeds both `least` and what it reserved.
 async fn take(
     scope: &Scope<'_>,
     params: &AcquireParams,
