@@ -156,7 +156,7 @@ async fn try_capture(
             Kind::Queues => snapshot.share_groups = session.read_share_groups(&listed).await?,
             // Their ends are read below, after all positions.
             Kind::Topics => {}
-            // No offset depends on them, so `take` reads them after the cut.
+            // No offset depends on them, so `take` reads them after the snapshot's ends.
             Kind::Memberships | Kind::Rights | Kind::Quotas | Kind::Schemas => {}
         }
     }

@@ -27,9 +27,9 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
     /// The topic was deleted meanwhile.
     pub(super) deleted: bool,
-    /// The partition ends later than the cut.
+    /// The partition ends later than the end that the snapshot has recorded.
     pub(super) extended: bool,
-    /// Transactions may have ended between the cut and that end.
+    /// Transactions may have ended between those two ends.
     pub(super) has_late_markers: bool,
     /// Transactions may have ended in what was copied.
     pub(super) has_markers: bool,
@@ -42,7 +42,7 @@ pub(super) struct Copier<'a> {
     topic: &'a Topic,
     index: i32,
     source: Source<'a>,
-    /// The end that the snapshot's cut gave it.
+    /// The partition's end when the snapshot was captured.
     snapshot_end: Offset,
     /// The durable state.
     partition: Partition,

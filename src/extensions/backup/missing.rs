@@ -4,7 +4,7 @@ use purlin_base::types::Offset;
 use serde::Serialize;
 use std::fmt;
 
-/// Records that were asked for, and that the bucket lacks.
+/// Records that were requested, and that the bucket lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Missing {
     pub(super) topic: String,

@@ -222,7 +222,7 @@ impl<'a> Job<'a> {
             let topic = self.marked_topic(topic, plan.brokers);
             session.retrying(Some(&[]), async move || {
                 let created = session.admin.create_topic(&topic, false).await;
-                // An earlier attempt may have succeeded. The survey checks the marker.
+                // An earlier attempt may have succeeded. `target_topics` checks the marker.
                 none_if(ErrorCode::TopicAlreadyExists, created)?;
                 session.meter.advance(1, 0);
                 Ok(())

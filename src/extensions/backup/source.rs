@@ -44,7 +44,7 @@ pub(super) struct Latest {
 #[derive(Debug)]
 pub(super) enum Fetched {
     Batches(Batches),
-    /// Nothing was asked for, and the saved batches match the log.
+    /// Nothing was requested, and the saved batches match the log.
     Unchanged,
     /// The log no longer continues the saved batches: it lost committed records.
     Diverged,

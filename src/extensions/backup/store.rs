@@ -139,7 +139,9 @@ impl Store {
             return Err(Error::io(path)(ErrorKind::FileTooLarge.into()));
         }
         match &self.files {
-            Files::Directory(it) => it.replace(path, &bytes, private).map_err(Error::io(path)),
+            Files::Directory(directory) => {
+                directory.replace(path, &bytes, private).map_err(Error::io(path))
+            }
             Files::Remote(remote) => remote.replace(path, bytes.into()).await,
         }
     }

@@ -1,4 +1,4 @@
-//! A backup run: cut a snapshot, reuse what the directory has, copy the rest, commit.
+//! A backup run: capture a snapshot, reuse what the directory has, copy the rest, commit.
 
 use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
@@ -129,15 +129,19 @@ async fn backup_unboxed(
             return Err(Error::refused(cause, "purlin topic list"));
         }
         for topic in &mut plan.topics {
-            for (it, start) in topic
+            for (partition, start) in topic
                 .partitions
                 .iter_mut()
                 .zip(options.starts.get(&topic.name).into_iter().flatten())
             {
-                *it = Partition::new(it.start.max(*start).min(it.end), it.end, it.read_ms);
+                *partition = Partition::new(
+                    partition.start.max(*start).min(partition.end),
+                    partition.end,
+                    partition.read_ms,
+                );
             }
         }
-        // Commits that ACLs hide may have overlapped the cut.
+        // Commits that ACLs hide may have overlapped the capture.
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
@@ -161,8 +165,8 @@ async fn backup_unboxed(
         passes += 1;
         copied_records += copied.records;
         copied_bytes += copied.bytes;
-        // The first pass may have taken hours. A new cut brings the other partitions, the groups and
-        // recreated topics up to the partitions that read on.
+        // The first pass may have taken hours. A new capture brings the other partitions, the
+        // groups and recreated topics up to the partitions that read on.
         let is_uneven = passes == 1 && (copied.extended || copied.deleted);
         if passes == PASSES || !(is_uneven || (plan.atomic && copied.has_late_markers)) {
             break snapshot;

@@ -140,8 +140,8 @@ impl Bucket {
         }
     }
 
-    /// Must precede each write, because the library removes a directory with its last object, and
-    /// creates it again with the umask's mode.
+    /// This must precede each write, because the library removes a directory with its last object,
+    /// and creates it again with the umask's mode.
     async fn prepare(&self, name: &str) {
         if let Some((root, directory)) = self.private.as_ref().zip(self.directory.as_ref()) {
             root.prepare(&directory.join(name)).await;

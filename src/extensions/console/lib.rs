@@ -1,4 +1,4 @@
-//! The web console and its JSON API, served on the admin port.
+//! Serves the web console and its JSON API on the admin port.
 //!
 //! Cluster data comes through a Kafka client whose connections carry the caller's principal and
 //! address. The brokers therefore apply their ACLs, quotas and audit log.

@@ -29,10 +29,11 @@ const TRANSFER_MAX: Duration = Duration::from_secs(60);
 /// How often a stalled body looks whether others wait for its memory.
 const STALL_CHECK: Duration = Duration::from_secs(1);
 
-/// A large body is kept in pieces of this size until it is whole, so that it holds what it pays for.
+/// A large body is kept in pieces of this size until it is whole, so that it holds what it has
+/// reserved.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// A body that is read chunk by chunk. Its reader pays for what it keeps.
+/// A body that is read chunk by chunk. Its reader reserves memory for what it keeps.
 pub struct BodyStream {
     body: Body,
     gzip: Option<Box<Gunzip>>,

@@ -89,7 +89,8 @@ impl Call {
         format!("{scheme}://{}", self.header("host").unwrap_or("localhost"))
     }
 
-    /// Takes the whole body, decompressed. While a slice of it lives, it pays for itself and one copy.
+    /// Takes the whole body, decompressed. While a slice of it lives, memory stays reserved for the
+    /// body and one copy.
     pub async fn body(&self) -> Result<Bytes, Error> {
         self.body_stream()?.collect().await
     }

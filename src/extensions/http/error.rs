@@ -103,7 +103,7 @@ impl Error {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown", message, next)
     }
 
-    /// For a change that was made, but whose large response found no room.
+    /// For a change that was made, but whose large response found no memory.
     pub fn response_lost(cause: ResponsePoolBusy) -> Self {
         Self::outcome_unknown(format!("the request may have taken effect, but {cause}"))
     }

@@ -15,7 +15,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout};
 
-/// How long the forwarding node's client may take to read a response. After it, that counts as cut.
+/// How long the forwarding node's client may take to read a response. After it, the delivery counts
+/// as failed.
 const DELIVERY_MAX: Duration = Duration::from_secs(600);
 
 impl Port {
@@ -53,7 +54,7 @@ async fn respond(
     let (start, headers) = read_head(reader).await.ok()?;
     let [method, target, scheme] = &start[..] else { return None };
     let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
-    // The handler pays for the body again when it takes it.
+    // The handler reserves memory for the body again when it takes it.
     let mut charge = Charge::default();
     if length > SMALL_BYTES {
         let deadline = Instant::now() + EXCHANGE_MAX;

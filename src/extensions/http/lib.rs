@@ -1,4 +1,4 @@
-//! The HTTP port for records and queues.
+//! Serves records and queues over HTTP.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 //!
@@ -7,10 +7,10 @@
 //! ```
 //!
 //! Invariants:
-//! - Any node answers any request, and 200 means that all of it was done.
+//! - Any node serves any request, and 200 means that all of it was done.
 //! - Data is reached only as a Kafka client with the caller's principal and address. Readers at
 //!   addresses that the ACLs treat alike share one.
-//! - Bodies and records in responses are paid for from the node's memory budget.
+//! - Bodies and records in responses are reserved from the node's memory budget.
 
 mod body;
 mod call;

@@ -6,11 +6,12 @@
 //! ```
 //!
 //! Invariants:
-//! - A body pays for its bytes as they arrive. Only when there is no more room for those does it
-//!   queue for the reserve, where it takes all that it can ever need. A holder of the reserve never
-//!   waits for memory, so one body can always finish.
+//! - A body reserves memory for its bytes as they arrive. Only when there is no more capacity for
+//!   those does it queue for the reserve, where it takes all that it can ever need. A holder of the
+//!   reserve never waits for memory, so one body can always finish.
 //! - Small bodies are charged when they are whole, and never wait for a slow upload.
-//! - Responses get shorter as unsent output nears half of their pool, so slow readers leave room for others.
+//! - Responses get shorter as unsent output nears half of their pool, so slow readers leave memory
+//!   for others.
 //! - A write or a reader never asks for memory that unsent output holds, unless that leaves almost none.
 
 use crate::Error;
@@ -38,7 +39,7 @@ pub struct Memory {
     arrived: Budget,
     reserve: Budget,
     responses: Budget,
-    /// Counts the output that `responses` pays for. Nothing waits for it.
+    /// Counts the output that `responses` holds memory for. Nothing waits for it.
     unsent: Budget,
     refused_bodies: AtomicU64,
     refused_responses: AtomicU64,
@@ -108,7 +109,7 @@ impl Memory {
         }
     }
 
-    /// Pays for a whole body of at most [`SMALL_BYTES`].
+    /// Reserves memory for a whole body of at most [`SMALL_BYTES`].
     pub(crate) async fn for_small_body(&self, bytes: usize) -> Result<Lease, Error> {
         take(&self.small_bodies, bytes).await.ok_or_else(|| self.refuse_body())
     }
@@ -155,14 +156,15 @@ impl Memory {
         self.reserve.has_waiters()
     }
 
-    /// Pays for a response: shrink the lease to its bytes, and attach it to them. While anyone waits
-    /// here, clients that have stopped reading are disconnected.
+    /// Reserves memory for a response: shrink the lease to its bytes, and attach it to them. While
+    /// anyone waits here, clients that have stopped reading are disconnected.
     pub async fn for_response(&self, bytes: usize) -> Result<Lease, Error> {
         take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
     }
 
-    /// Pays for the records of a write or a reader, from the pool of responses. A large one takes all that
-    /// unsent output leaves. It would otherwise wait for the slowest reader, and every read behind it.
+    /// Reserves memory for the records of a write or a reader, from the pool of responses. A large
+    /// one takes all that unsent output leaves. It would otherwise wait for the slowest reader, and
+    /// every read behind it.
     pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
         if let Some(lease) = self.responses.try_take(bytes) {
             return Ok(lease);

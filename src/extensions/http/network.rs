@@ -12,8 +12,8 @@ static STRICT: LazyLock<Policy> = LazyLock::new(|| {
 /// `address` without its last `bits`.
 fn network(address: IpAddr, bits: u32) -> IpAddr {
     match address {
-        IpAddr::V4(it) => Ipv4Addr::from_bits(it.to_bits() & u32::MAX.unbounded_shl(bits)).into(),
-        IpAddr::V6(it) => Ipv6Addr::from_bits(it.to_bits() & u128::MAX.unbounded_shl(bits)).into(),
+        IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits() & u32::MAX.unbounded_shl(bits)).into(),
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & u128::MAX.unbounded_shl(bits)).into(),
     }
 }
 

@@ -87,7 +87,7 @@ impl Port {
         &self.memory
     }
 
-    /// Pays for the responses that have no records.
+    /// Reserves memory for the responses that have no records.
     pub fn responses(&self) -> &Responses {
         &self.responses
     }

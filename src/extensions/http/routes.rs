@@ -14,7 +14,7 @@ type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
 /// How the memory of a route's response is bounded.
 #[derive(Clone, Copy)]
 enum Size {
-    /// The handler pays for it with [`crate::Memory`], before it reads or writes the records.
+    /// The handler reserves it with [`crate::Memory`], before it reads or writes the records.
     Records,
     /// It grows with the cluster. The handler takes no body and changes nothing, so it may run twice.
     Listing,

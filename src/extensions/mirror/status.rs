@@ -1,4 +1,4 @@
-//! What mirrors tell about themselves, for commands, the console, health and metrics.
+//! What mirrors report about themselves, for commands, the console, health and metrics.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
@@ -82,7 +82,7 @@ impl View<'_> {
             lag_records == 0 && known.synced_at.is_some() && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
         let failure = match progress {
             _ if !link.phase.copies() || self.mirror.is_paused => None,
-            Some(it) => it.problem.clone(),
+            Some(progress) => progress.problem.clone(),
             None => (lag_ms > FAILING_MS).then(|| {
                 "its leader here has not begun to copy; see purlin cluster health".to_owned()
             }),

@@ -1,4 +1,4 @@
-//! What a running instance tells about itself: to the terminal, the metrics and the state topic.
+//! What a running instance reports about itself: to the terminal, the metrics and the state topic.
 
 use super::bad_runs::BadRuns;
 use super::error::{Error, shorten};

@@ -45,7 +45,7 @@ impl Keeper {
         self.topic.retention.as_ref().map_or(UNLIMITED, |retention| retention.ms.value)
     }
 
-    /// The age up to which it keeps the record with this place and timestamp.
+    /// The age up to which it keeps the record with this partition, offset and timestamp.
     fn keeps_ms(&self, partition: i32, offset: Offset, timestamp_ms: i64) -> i64 {
         let pauses = self.pauses.partition(PartitionIndex(partition));
         let aged_from = pauses.aged_from(offset, TimestampMs(timestamp_ms));

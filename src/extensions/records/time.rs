@@ -1,4 +1,4 @@
-//! Points in time, delays and places in a partition, as users write them.
+//! Points in time, delays and positions in a partition, as users write them.
 
 use jiff::Unit;
 use jiff::fmt::temporal::Pieces;
@@ -6,8 +6,8 @@ use jiff::tz;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 
-/// Reads a place in a partition: `earliest`, `latest`, an offset, `-N` for the last N, or `@` and a
-/// point in time.
+/// Reads a position in a partition: `earliest`, `latest`, an offset, `-N` for the last N, or `@`
+/// and a point in time.
 ///
 /// # Errors
 /// Says which forms there are.

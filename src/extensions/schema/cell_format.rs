@@ -140,7 +140,7 @@ pub fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
 #[derive(Debug, Clone, Default)]
 pub struct CellFormat {
     pub nulls: Vec<String>,
-    /// Without one, numbers have a point, and no separators.
+    /// Without a mark, numbers have a point, and no separators.
     pub decimal_mark: Option<DecimalMark>,
     /// Tried in order, before ISO 8601.
     pub time_formats: Vec<String>,

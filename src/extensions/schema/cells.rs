@@ -150,7 +150,7 @@ impl<'a> Typing<'a> {
         }
     }
 
-    /// A cell that does not have the field's form stays text, for the encoder to judge.
+    /// A cell that does not have the field's form stays text, for the encoder to validate.
     fn typed(&mut self, column: Column, cell: Node) -> Result<Option<Node>, Mismatch> {
         let Column { kind, empty, .. } = column;
         let Some(text) = cell.as_str() else {

@@ -192,7 +192,7 @@ impl Findings {
         self.path.pop();
     }
 
-    /// Records an incompatibility at the current path. Returns false, the verdict.
+    /// Records an incompatibility at the current path. Returns false, which means incompatible.
     pub(super) fn refuse(&mut self, cause: fmt::Arguments<'_>) -> bool {
         if self.messages.len() < MESSAGES_MAX {
             let message = self.located(cause);
@@ -230,7 +230,7 @@ impl Findings {
         self.messages.truncate(mark);
     }
 
-    /// The messages for the verdict: none if it is compatible, and at least one otherwise.
+    /// The messages for the result: none if it is compatible, and at least one otherwise.
     pub(super) fn into_messages(mut self, compatible: bool) -> Vec<String> {
         if self.exhausted {
             self.messages = vec![

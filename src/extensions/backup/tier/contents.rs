@@ -353,7 +353,7 @@ impl<'a> Contents<'a> {
                         extent
                     }),
                 _ if !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) => {
-                    // One that was created after the point was empty then.
+                    // A topic that was created after the point was empty then.
                     let opts_in = has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
                         || facts.name == PIPELINES_TOPIC;
                     let is_new =

@@ -45,7 +45,7 @@ pub(super) struct Past {
 }
 
 impl Past {
-    /// Must follow the reading of the heads, so that it has every head that they have replaced.
+    /// The caller must read the heads first, so that this has every head that they have replaced.
     pub(super) async fn read(
         tier: &Tier,
         cluster: ClusterId,

@@ -256,7 +256,7 @@ impl Point {
                 .get(&group_partition)
                 .filter(|_| self.topics.contains_key(&key.0.to_string()))
                 .map_or(cut.start, |offset| *offset);
-            // One that stays behind the log start is abandoned.
+            // An offset that stays behind the log start is abandoned.
             if offset >= cut.start || latest != offset {
                 let lags = self.lag.as_ref().is_some_and(|lag| lag.has_group(group));
                 let offset = if lags { offset } else { offset.max(cut.start) };

@@ -12,7 +12,7 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use purlin_client_core::bulk::{Bound, Configs, Resource, offset_of};
 use std::collections::BTreeSet;
 
-/// Cuts the snapshot back to what an earlier run has fixed. Returns the attached partitions.
+/// Truncates the snapshot to what an earlier run has fixed. Returns the attached partitions.
 pub(super) async fn fit_to_target(
     session: &Session<'_>,
     snapshot: &mut Snapshot,

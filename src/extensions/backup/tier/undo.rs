@@ -149,7 +149,7 @@ impl<'a> Timeline<'a> {
         stage.map(|stage| saved(stage, self.source.key.1)).unwrap_or_default()
     }
 
-    /// The place in `later` of the first point that has all that was written until the time.
+    /// The index in `later` of the first point that has all that was written until the time.
     fn first_after(&self) -> Option<usize> {
         self.later.iter().position(|stage| stage.moment.taken_ms >= self.undo.at)
     }

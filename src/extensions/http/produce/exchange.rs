@@ -59,9 +59,9 @@ impl Stored {
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub(super) cause: ClientError,
-    /// An attempt got no verdict.
+    /// The outcome of an attempt is unknown.
     pub(super) may_be_stored: bool,
-    /// How long the partition has no room for another idempotency key.
+    /// How long the partition has no capacity for another idempotency key.
     pub(super) full_for: Option<Duration>,
 }
 
@@ -156,7 +156,7 @@ impl Link {
         results.collect()
     }
 
-    /// Succeeds once every batch has a verdict.
+    /// Succeeds once every batch has an outcome.
     async fn retry(
         &self,
         exchange: &mut Exchange<'_>,
@@ -224,7 +224,7 @@ impl Exchange<'_> {
         leader.ok_or_else(|| self.link.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
     }
 
-    /// Begins an attempt at the batches without a verdict.
+    /// Begins an attempt at the batches without an outcome.
     fn request(&mut self) -> ProduceRequest {
         let mut topic = TopicProduceData { topic_id: self.link.topic.id, ..Default::default() };
         for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {

@@ -147,7 +147,7 @@ impl Shape {
         matches!(self.input, Input::JsonLines | Input::JsonArray) || self.encoders.has_value()
     }
 
-    /// The text of each record, with the number of its line, or its place in the array.
+    /// The text of each record, with the number of its line, or its position in the array.
     fn pieces<'a>(&self, body: &'a [u8]) -> Box<dyn Iterator<Item = (usize, &'a [u8])> + 'a> {
         match self.input {
             Input::JsonArray => Box::new((1..).zip(items(body))),

@@ -1,7 +1,7 @@
 //! Writes: `POST /v1/topics/T/records`, and the path that Confluent's routes share with it.
 //!
 //! ```text
-//! input → plan (checks, partitions, batches) → lanes → exchange
+//! input → plan (checks, partitions, batches) → write_queues → exchange
 //! ```
 //!
 //! Invariants:

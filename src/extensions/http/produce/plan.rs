@@ -141,7 +141,7 @@ pub(super) fn refuse_expired(
     Err(Fault { record: Some(index), error: Error::bad_request(message).next(next) })
 }
 
-/// Places keys among `count` partitions as Java's client does, and other records in `keyless`.
+/// Assigns keys to `count` partitions as Java's client does, and other records to `keyless`.
 /// The parts are ordered by partition, then as their records are.
 pub(super) fn divide(
     topic: &TopicRules,

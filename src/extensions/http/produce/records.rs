@@ -1,4 +1,4 @@
-//! The records of one request, bounded and paid for.
+//! The records of one request, bounded and with their memory reserved.
 
 use crate::{Error, Memory};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Parameters and a schema's defaults can make records much larger than their body.
 const WEIGHT_MAX: usize = 24 * 1024 * 1024;
 
-/// A record's place in the lists of a write, and in the response.
+/// A record's position in the lists of a write, and in the response.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
 /// Less is covered by what a connection is charged.
@@ -55,7 +55,7 @@ impl Records {
         record.bytes_max() + size_of_val(&*record.headers)
     }
 
-    /// Pays for `count` records that hold `bytes` beside the body.
+    /// Reserves memory for `count` records that hold `bytes` beside the body.
     pub(crate) async fn reserve(
         &mut self,
         memory: &Memory,

@@ -1,4 +1,4 @@
-//! The steps of one write: authorise, check, place, send, and account for every record.
+//! The steps of one write: authorise, check, partition, send, and account for every record.
 
 use super::exchange::{Failure, Link, Stored, Throttle};
 use super::plan::{self, Part};
@@ -23,7 +23,8 @@ use tokio::time::{Instant, timeout_at};
 /// Outlasts a failover, and ends before the usual timeouts of clients and proxies.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// For a quota, for a probe that only improves an error, and for a lane to report its timeout.
+/// The wait for a quota, for a probe that only improves an error, and for a write queue to report
+/// its timeout.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// CPU time for encoding one request.
@@ -214,7 +215,7 @@ impl Target {
         current.map(|current| self.link.topic = current).is_some()
     }
 
-    /// Places and sends the records by the topic's rules as they are known.
+    /// Partitions and sends the records by the topic's rules as they are known.
     async fn attempt(&self, flight: &mut Flight, key: Option<Key>) -> Result<Vec<Outcome>, Fault> {
         let topic = self.rules();
         let (count, keyless) = match key {

@@ -1,7 +1,8 @@
 //! Joins a session's concurrent writes to one partition into batches. Those with idempotency keys need
 //! a batch each, and share only the request to the leader.
 //!
-//! Nothing lingers: writes queue only while a batch is in flight. A lane and its tasks end with its queue.
+//! Nothing lingers: writes queue only while a batch is in flight. A queue and its tasks end once it
+//! is empty.
 
 use super::Records;
 use super::exchange::{Failure, Link, Stored};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Batches of one lane that may be in flight.
+/// Batches of one queue that may be in flight.
 const SENDERS_MAX: usize = 8;
 
 /// This much is worth a batch beside the one in flight.

@@ -71,7 +71,7 @@ impl Cursor {
             write_varint(&mut bytes, position.offset.0);
             write_varint(&mut bytes, i64::from(position.epoch.0) + 1);
         }
-        // A cursor that was cut or mistyped must not stand for another position.
+        // A cursor that was truncated or mistyped must not stand for another position.
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }

@@ -32,7 +32,7 @@ pub(crate) struct ReadPosition {
     pub(crate) at: Position,
 }
 
-/// A place, and the epoch that its leader must have.
+/// A read position, and the epoch that its leader must have.
 pub(super) type Row = (ReadPosition, LeaderEpoch);
 
 impl ReadPosition {

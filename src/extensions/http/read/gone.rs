@@ -17,7 +17,7 @@ pub(super) enum Gone {
 }
 
 impl Gone {
-    /// Judges by a topic's id and leader epochs, which must be as new as the quorum's.
+    /// Decides by a topic's id and leader epochs, which must be as new as the quorum's.
     pub(super) fn by_metadata(
         read_position: &ReadPosition,
         topic: Option<&(TopicId, Vec<LeaderEpoch>)>,

@@ -24,7 +24,8 @@ const PARTITIONS_AT_ONCE: usize = 4;
 const FETCH_BYTES_MAX: usize = 1024 * 1024;
 const FETCH_BYTES_PER_RECORD: usize = 1024;
 
-/// The place of the `wanted`th record before the end of each partition, or its start if it has fewer.
+/// The position of the `wanted`th record before the end of each partition, or its start if it has
+/// fewer.
 pub(super) async fn find_last(
     caller: &Caller,
     session: &Arc<Session>,

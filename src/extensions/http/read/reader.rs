@@ -39,7 +39,7 @@ const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum Wait {
     /// The caller has no output yet, and waits for new records until then.
     Until(Instant),
-    /// The caller has output, which the reader's memory pays for.
+    /// The caller has output, which the reader's reservation covers.
     No,
 }
 
@@ -50,7 +50,7 @@ enum State {
     /// The partition may have records.
     Behind,
     CaughtUp(Leader),
-    /// The session's long poll will tell the inbox.
+    /// The session's long poll will notify the inbox.
     Watched(Leader),
     Failed,
 }
@@ -60,7 +60,7 @@ struct PartitionCursor {
     state: State,
 }
 
-/// The fetched records of a lane.
+/// The fetched records of a partition.
 struct Ready {
     cursor_index: usize,
     leader: Leader,
@@ -83,7 +83,7 @@ pub(crate) struct Reader {
     fetcher: Fetcher,
     inbox: Arc<Inbox>,
     cursors: Vec<PartitionCursor>,
-    /// The lane that the next fetch serves first.
+    /// The cursor that the next fetch serves first.
     turn: usize,
     /// Where pending positions begin.
     start: Option<StartAt>,
@@ -93,9 +93,9 @@ pub(crate) struct Reader {
     /// Fetched records were dropped, because they needed more memory than was free.
     has_lacked_memory: bool,
     ready: VecDeque<Ready>,
-    /// The next record, with its lane.
+    /// The next record, with the index of its cursor.
     current: Option<(usize, ConsumerRecord)>,
-    /// When to retry the failed lanes, and the last one's error.
+    /// When to retry the failed partitions, and the last one's error.
     failure: Option<(Instant, Error)>,
     lost: Option<usize>,
 }
@@ -157,7 +157,7 @@ impl Reader {
         self.start = start;
     }
 
-    /// The place that a 410 was about.
+    /// The position that a 410 was about.
     pub(crate) fn lost(&self) -> Option<&ReadPosition> {
         self.lost.map(|cursor_index| &self.cursors[cursor_index].read_position)
     }
@@ -174,7 +174,7 @@ impl Reader {
         output_bytes < self.output_bytes.min(self.caller.port().memory().output_bytes_max())
     }
 
-    /// Pays for `output` until it is sent.
+    /// Reserves memory for `output` until it is sent.
     pub(crate) fn charge(&mut self, output: Vec<u8>) -> Bytes {
         let charged = self.memory.charge(output);
         if self.ready.is_empty() || !self.memory.is_held() {
@@ -377,7 +377,7 @@ impl Reader {
             .then_some((partition.leader?, partition.leader_epoch))
     }
 
-    /// Renews the metadata, so that the failed lanes can be tried again.
+    /// Renews the metadata, so that the failed partitions can be tried again.
     async fn recover(&mut self) -> Result<(), Error> {
         let mut topics: Vec<&str> =
             self.read_positions().map(|read_position| &*read_position.topic).collect();
@@ -456,7 +456,8 @@ impl Reader {
         self.failure = Some((retry, error));
     }
 
-    /// Asks all leaders at once. Lanes that were caught up are included, or a backlog would starve them.
+    /// Fetches from all leaders at once. Partitions that were caught up are included, or a backlog
+    /// would starve them.
     async fn fetch(&mut self) -> Result<(), Error> {
         let count = self.cursors.len();
         let mut order = Vec::new();

@@ -93,7 +93,8 @@ impl Reservation {
         self.lease.is_some()
     }
 
-    /// Pays for `output` until it is sent. If the pool is empty, that uses up this reservation.
+    /// Reserves memory for `output` until it is sent. If the pool is empty, that uses up this
+    /// reservation.
     pub(super) fn charge(&mut self, output: Vec<u8>) -> Bytes {
         let output = Bytes::from(output.into_boxed_slice());
         let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());

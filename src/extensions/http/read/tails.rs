@@ -33,7 +33,7 @@ const PRUNE_EVERY: Duration = Duration::from_secs(1);
 /// Records of a poll, with the lease of its whole response.
 pub(super) type Shared = Arc<(Slice, Arc<Lease>)>;
 
-/// The lanes of one reader that have news. A lane is there at most once.
+/// The cursors of one reader that have news. A cursor is there at most once.
 #[derive(Default)]
 pub(super) struct Inbox {
     news: Mutex<News>,
@@ -71,7 +71,7 @@ impl Inbox {
     }
 }
 
-/// The inbox and lane of each reader, by the position that it awaits.
+/// The inbox and cursor index of each reader, by the position that it awaits.
 type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<Inbox>, usize)>>;
 
 #[derive(Default)]
@@ -149,7 +149,7 @@ impl Poll {
 pub(super) struct Tails(Mutex<BTreeMap<NodeId, Poll>>);
 
 impl Tails {
-    /// Tells `inbox` once, when the partition has more records or an error.
+    /// Notifies `inbox` once, when the partition has more records or an error.
     pub(super) fn watch(
         session: &Session,
         pool: &Budget,

@@ -106,10 +106,10 @@ impl Ticket {
         let call = Call::new(head, Body::empty(), Vec::new(), bearer, arrival);
         let result = timeout(REDEEM_MAX, call.forward(self.node, self.text().into())).await;
         match result.ok().and_then(Result::ok) {
-            Some(it) if it.status() == StatusCode::OK => {
-                Ok(to_bytes(it.into_body(), usize::MAX).await.ok())
+            Some(response) if response.status() == StatusCode::OK => {
+                Ok(to_bytes(response.into_body(), usize::MAX).await.ok())
             }
-            Some(it) if it.status() == StatusCode::NOT_FOUND => Ok(None),
+            Some(response) if response.status() == StatusCode::NOT_FOUND => Ok(None),
             _ => Err(Error::unavailable("the node that has issued this ticket does not respond")
                 .next("Get a new ticket.")),
         }

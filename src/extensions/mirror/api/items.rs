@@ -1,4 +1,5 @@
-//! The one list of what a mirror has to carry over, and the verdict on it. Pure.
+//! The one list of what a mirror has to carry over, and the result of checking it. This module does
+//! no I/O.
 //!
 //! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that could
 //! not be listed.
@@ -186,7 +187,7 @@ impl Names {
     }
 }
 
-/// What a verdict is about.
+/// What a check of the items is about.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Scope {
     /// Names or patterns. Without any, all topics.

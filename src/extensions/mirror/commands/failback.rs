@@ -158,11 +158,16 @@ pub(crate) async fn run(
     let image = task.node.image();
     let mut returns = Vec::new();
     let mut afresh = Vec::new();
-    for it in truncations {
-        check(&image, source, &listed, &it, dry_run)?;
-        if let Some(theirs) = listed.get(&it.topic) {
-            afresh.extend(it.afresh.iter().map(|index| format!("{}-{index}", it.topic)));
-            returns.push(Return { origin: source_topics.origin(it.id, theirs), ends: it.ends });
+    for truncation in truncations {
+        check(&image, source, &listed, &truncation, dry_run)?;
+        if let Some(theirs) = listed.get(&truncation.topic) {
+            afresh.extend(
+                truncation.afresh.iter().map(|index| format!("{}-{index}", truncation.topic)),
+            );
+            returns.push(Return {
+                origin: source_topics.origin(truncation.id, theirs),
+                ends: truncation.ends,
+            });
         }
     }
     if dry_run {

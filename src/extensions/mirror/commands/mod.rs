@@ -379,9 +379,9 @@ fn deletion(task: &Task, image: &Image) -> Result<Step> {
         .collect();
     match task.mirror(image) {
         Err(_) if !moved.is_empty() => Ok(Step::Move(moved, None)),
-        Ok(it)
-            if it.intake != Intake::Closed
-                || it.holds_registry
+        Ok(mirror)
+            if mirror.intake != Intake::Closed
+                || mirror.holds_registry
                 || image
                     .state()
                     .mirrored(&task.name)

@@ -232,11 +232,11 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
 
 async fn features(source: &Source, report: &mut Report) -> Result<()> {
     let all = source.session().resource_configs().await?;
-    for it in all.into_iter().filter(|config| config.resource != bulk::Resource::Group) {
+    for config in all.into_iter().filter(|config| config.resource != bulk::Resource::Group) {
         report.not_copied.push(format!(
             "the configs of {}: {}",
-            it.resource.label(&it.name),
-            abridged(&Vec::from_iter(it.values.into_keys()))
+            config.resource.label(&config.name),
+            abridged(&Vec::from_iter(config.values.into_keys()))
         ));
     }
     let configs = source

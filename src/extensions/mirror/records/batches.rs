@@ -51,16 +51,16 @@ pub(crate) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, B
     builder.set_transactional(header.is_transactional());
     let mut next = dropped;
     for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
-        let it = record?;
-        if (next..=header.last_offset_delta).contains(&it.offset_delta) {
+        let record = record?;
+        if (next..=header.last_offset_delta).contains(&record.offset_delta) {
             builder.append_at(
-                it.offset_delta - dropped,
-                header.record_timestamp(it.timestamp_delta),
-                it.key.as_deref(),
-                it.value.as_deref(),
-                &it.headers,
+                record.offset_delta - dropped,
+                header.record_timestamp(record.timestamp_delta),
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &record.headers,
             );
-            next = it.offset_delta.saturating_add(1);
+            next = record.offset_delta.saturating_add(1);
         }
     }
     let mut rest = (!builder.is_empty()).then(|| builder.build().to_vec());

@@ -264,7 +264,7 @@ impl Comparison<'_> {
         Ok(None)
     }
 
-    /// Judges the keys whose hashes are in `keys`, and shortens that range if they are too many.
+    /// Compares the keys whose hashes are in `keys`, and shortens that range if they are too many.
     async fn pass(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
         let [mut own, mut theirs] = self.logs.map(|log| Reader::new(log, self.offsets.clone()));
         let mut unmatched = BTreeMap::new();

@@ -287,8 +287,8 @@ impl Fetcher<'_> {
             .map(|slot| Arc::clone(&slot.partition));
         let offset = wanted.row.fetch_offset;
         match partition {
-            Some(it) if it.offsets()?.log_start <= offset => {
-                Ok(logs::read(&it, offset, 1, Isolation::ReadUncommitted).await?.0)
+            Some(partition) if partition.offsets()?.log_start <= offset => {
+                Ok(logs::read(&partition, offset, 1, Isolation::ReadUncommitted).await?.0)
             }
             _ => Ok(Bytes::new()),
         }

@@ -312,7 +312,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Names the doubt that a comparison from now on would settle.
+    /// Names the unverified gap that a comparison from now on would settle.
     pub(crate) fn unverified_gap(&self) -> Option<Offset> {
         (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
     }

@@ -105,8 +105,8 @@ impl Slot {
             }
         }
         match found.map(|topic| topic.partition(self.partition.topic_partition().partition.0)) {
-            Ok(Some(it)) if it.leader.is_some() => {
-                self.route = it.leader.zip(Some(it.leader_epoch))
+            Ok(Some(partition)) if partition.leader.is_some() => {
+                self.route = partition.leader.zip(Some(partition.leader_epoch))
             }
             Ok(_) => self.fail(&Error("the source's partition has no leader".to_owned())),
             // A broker with old metadata may still list an earlier topic of this name.

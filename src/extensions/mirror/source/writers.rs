@@ -1,4 +1,4 @@
-//! Judges by a topic's recent writes whether a producer may still be running at the source.
+//! Infers from a topic's recent writes whether a producer may still be running at the source.
 //!
 //! A topic is quiet once it has been silent for longer than its producers used to pause. The records'
 //! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.

@@ -1,7 +1,7 @@
 //! Copies ACLs, and the users and memberships of a Purlin source. It changes only those that it has added.
 //!
-//! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
-//! its team may have moved here, and be cleaning up at the source.
+//! An entry that an earlier mirror or the operator added is named when the source revokes it, and
+//! not removed: its team may have moved here, and be cleaning up at the source.
 
 use super::memberships;
 use crate::api::items::{Item, ItemState};

@@ -33,7 +33,7 @@ pub(crate) struct SourceTopics {
     pub(crate) lineages: BTreeMap<TopicId, Lineage>,
     /// The topics and configs that cannot be copied.
     pub(crate) items: Vec<Item>,
-    /// One that matches, and that the source copies from this cluster.
+    /// A topic that matches, and that the source copies from this cluster.
     pub(crate) cycle: Option<String>,
 }
 
@@ -509,12 +509,12 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
 
 /// The refused items, by name.
 pub(crate) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
-    let names: Vec<_> = if let Command::AlterConfigs(it) = &command {
+    let names: Vec<_> = if let Command::AlterConfigs(alter) = &command {
         let name = |alteration: &ConfigAlteration| match &alteration.resource {
             ConfigResource::Topic(name) => name.to_string(),
             other => other.to_string(),
         };
-        it.resources.iter().map(name).collect()
+        alter.resources.iter().map(name).collect()
     } else {
         Vec::new()
     };

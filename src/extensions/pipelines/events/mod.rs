@@ -119,7 +119,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// An event's place in the stream of Purlin's source.
+/// An event's position in the stream of Purlin's source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourcePosition<'a> {
     /// Sequences of different generations do not compare.

@@ -1,11 +1,12 @@
-//! Compares the events of one row by their place in the source's stream.
+//! Compares the events of one row by their position in the source's stream.
 
 use super::truncations::unframed;
 use super::{Action, Arrival, Event, Object};
 use crate::record::Record;
 use std::cmp::Ordering;
 
-/// What a record does to its row, and its place if it is an event, or the result of a transformed one.
+/// What a record does to its row, and its position if it is an event, or the result of a
+/// transformed one.
 pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     let value = record.value.as_deref().and_then(|value| Object::parse(unframed(value)).ok());
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
@@ -14,7 +15,7 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     (action, Arrival::new(record, event.as_ref()).sequence())
 }
 
-/// An event's place, in a form that outlasts its record.
+/// An event's position, in a form that outlasts its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequence {
     /// Of Purlin's source: a checksum of the generation, the commit's LSN, and the count within it.

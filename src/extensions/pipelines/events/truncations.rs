@@ -27,7 +27,7 @@ const REMEDY: &str = "empty the table and load it again, from a topic with one p
 
 type Mark = (u64, i64);
 
-/// What places an event among those of other partitions.
+/// What orders an event among those of other partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order<'a> {
     /// Of Purlin's source.
@@ -216,7 +216,7 @@ pub(super) fn unframed(value: &[u8]) -> &[u8] {
     if let [0, _, _, _, _, json @ ..] = value { json } else { value }
 }
 
-/// Copies the place of an event to a header, before a transform replaces the value.
+/// Copies the position of an event to a header, before a transform replaces the value.
 pub(crate) fn keep_source_position(record: &mut Record) {
     let headers = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;

@@ -130,7 +130,8 @@ impl Encoding {
         })
     }
 
-    /// `None` for a value of another form, such as null or `infinity`, which the sink then judges.
+    /// `None` for a value of another form, such as null or `infinity`, which the sink then
+    /// validates.
     fn decode(&self, json: &RawValue) -> Option<String> {
         let text = json.get();
         let nanos = |unit: i128| Some(i128::from(text.parse::<i64>().ok()?) * unit);

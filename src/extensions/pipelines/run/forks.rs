@@ -1,8 +1,8 @@
 //! Checks a sink's offsets against the logs, at the start and after each change of leader.
 //!
 //! A mirror's failover or failback keeps a topic's id, but gives the offsets from the *fork* on to
-//! other records. So does an election that loses records. The leader tells the fork as the end of an
-//! earlier leader epoch (KIP-320).
+//! other records. So does an election that loses records. The leader reports the fork as the end of
+//! an earlier leader epoch (KIP-320).
 
 use super::attempt::Attempt;
 use super::reader::explain;

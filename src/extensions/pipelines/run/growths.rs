@@ -36,7 +36,7 @@ pub(super) struct Extent {
     pub(super) start: Offset,
     /// The sink's position, at least `start`.
     pub(super) position: Offset,
-    /// The high watermark, if the leader has told it.
+    /// The high watermark, if the leader has reported it.
     pub(super) end: Option<Offset>,
 }
 

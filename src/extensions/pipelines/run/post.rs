@@ -379,7 +379,7 @@ impl Poster<'_> {
         Ok(false)
     }
 
-    /// Tells of a record that will be retried.
+    /// Reports a record that will be retried.
     fn report_failure(&mut self, number: u64, cause: &str) {
         let cause = format!("{}: {cause}", self.held.window.record(number).origin);
         self.attempt.runner.context.report.failed(State::Retrying, &cause);

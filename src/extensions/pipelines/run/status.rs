@@ -28,7 +28,7 @@ struct Shared {
     competing_writers: OnceCell<CompetingWriters>,
 }
 
-/// What the stored statuses told of other writers when this instance started.
+/// What the stored statuses reported about other writers when this instance started.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CompetingWriters {
     /// Whether one was running, or has just been fenced and may be restarted.
@@ -45,7 +45,7 @@ impl Reporter {
         Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
     }
 
-    /// Knows of none if the statuses cannot be read now.
+    /// Returns no competing writers if the statuses cannot be read now.
     pub(super) async fn competing_writers(&self) -> CompetingWriters {
         let competing_writers =
             self.shared.competing_writers.get_or_try_init(|| self.shared.inherit());

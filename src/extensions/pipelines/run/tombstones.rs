@@ -19,7 +19,7 @@ use purlin_client_core::requests::{self, Led};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The timestamp that asks ListOffsets for the log start, which every leader can tell.
+/// The timestamp that asks ListOffsets for the log start, which every leader can report.
 const EARLIEST: i64 = -2;
 
 /// The partitions in which `input` lacks some of the offsets from `before` up to `after`.
@@ -43,7 +43,7 @@ pub(super) fn with_gaps(
     before.iter().filter(has_gap).map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
-/// What the leaders tell of these partitions. Kafka, and Purlin before 0.1.4, tell nothing.
+/// What the leaders report about these partitions. Kafka, and Purlin before 0.1.4, report nothing.
 pub(super) async fn query(
     cluster: &Cluster,
     topic_partitions: &[(String, i32)],

@@ -1,7 +1,7 @@
 //! The webhook sink: one signed POST for each value.
 //!
-//! `endpoint` makes a request and judges its response. `window` decides which records may be sent,
-//! and how far offsets may be committed. `schedule` decides when. `run::post` drives them.
+//! `endpoint` makes a request and classifies its response. `window` decides which records may be
+//! sent, and how far offsets may be committed. `schedule` decides when. `run::post` drives them.
 
 mod endpoint;
 mod schedule;

@@ -88,7 +88,7 @@ impl Window {
                 || self.bytes_of(topic_partition) < self.partition_bytes_max())
     }
 
-    /// Whether a partition that was refused has so much room again that a fetch is worth it.
+    /// Whether a partition that was refused has so much capacity again that a fetch is worth it.
     pub(crate) fn wants(&self, topic_partition: &TopicPartition) -> bool {
         self.bytes <= OPEN_BYTES / 2
             || self.bytes_of(topic_partition) <= self.partition_bytes_max() / 2

@@ -277,7 +277,7 @@ fn is_full_name(name: &str) -> bool {
     name.split('.').all(is_name) || name.strip_prefix('.').is_some_and(is_name)
 }
 
-/// `index` has the last place of each symbol.
+/// `index` has the last position of each symbol.
 fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<(), String> {
     for (ordinal, symbol) in symbols.iter().enumerate() {
         if !is_name(symbol) {

@@ -1,5 +1,5 @@
 //! Whether one Avro schema reads all data of another: the specification's resolution rules.
-//! As in Java, logical types play no part in the verdict.
+//! As in Java, logical types play no part in the result.
 
 use super::logical::meaning;
 use super::model::{Avro, Field, Type, TypeId};
@@ -7,7 +7,7 @@ use crate::compatibility::Findings;
 use crate::error::quoted;
 use std::collections::BTreeMap;
 
-/// The verdict. Its reasons go to `findings`.
+/// Whether the schemas are compatible. The reasons go to `findings`.
 pub(super) fn reads(reader: &Avro, writer: &Avro, findings: &mut Findings) -> bool {
     Resolution { reader, writer, findings, results: BTreeMap::new() }.pair(reader.root, writer.root)
 }

@@ -1,6 +1,7 @@
 //! A JSON value that counts the validator's accesses, because the library has no time limit.
 //!
-//! Once the allowance is spent, every container and string reads as empty, so validation ends soon.
+//! Once the work budget is spent, every container and string reads as empty, so validation ends
+//! soon.
 
 use crate::WorkBudget;
 use jsonschema::JsonType;

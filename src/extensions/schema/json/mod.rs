@@ -214,7 +214,7 @@ impl JsonSchema {
             return Ok(());
         }
         work_budget.check()?;
-        // The verdict is memoised, but the errors of nested choices multiply.
+        // The result is memoised, but the errors of nested choices multiply.
         let mut budget = EXPLAIN_STEPS_MAX;
         if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
             let cause = "the JSON does not match the schema, and is too complex to say where";
@@ -231,7 +231,7 @@ impl JsonSchema {
         else {
             return Ok(());
         };
-        // The allowance covers one tree.
+        // The budget covers one tree.
         drop(value);
         Err(match document::parse(text) {
             Ok(root) => root.locate(follow(&root, path.as_str()).at, mismatch),
@@ -313,7 +313,7 @@ impl Fields for JsonSchema {
     }
 }
 
-/// Fails if the parsed payload would exceed the allowance.
+/// Fails if the parsed payload would exceed the budget.
 pub(super) fn reserve_tree(payload: &[u8], work_budget: &WorkBudget<'_>) -> Result<(), Error> {
     // The first node of a map.
     const OBJECT_BYTES: usize = 640;

@@ -8,7 +8,7 @@ use crate::error::quoted;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use std::collections::{BTreeSet, VecDeque};
 
-/// The verdict. Its reasons go to `findings`.
+/// Whether the schemas are compatible. The reasons go to `findings`.
 pub(super) fn reads(
     reader: &FileDescriptor,
     writer: &FileDescriptor,

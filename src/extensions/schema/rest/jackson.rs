@@ -2,7 +2,7 @@
 //!
 //! - A string has the fewest escapes, except that a character beyond U+FFFF is two escaped surrogates.
 //! - A whole number keeps its digits. Any other becomes a double, in Java's notation.
-//! - A repeated name keeps its first place and its last value.
+//! - A repeated name keeps its first position and its last value.
 //!
 //! No tree is built here, because it would take many times the memory of its text.
 

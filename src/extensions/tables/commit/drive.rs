@@ -94,7 +94,7 @@ fn invalid(cause: String) -> Error {
     Error::Fatal(format!("{cause}; remove the cause, and run the pipeline again"))
 }
 
-/// An attempt in doubt may still arrive, and then needs its files.
+/// An attempt with an unknown outcome may still arrive, and then needs its files.
 async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> String {
     let files = if is_in_doubt {
         "its files stay for the upkeep of the next run, because an earlier attempt is in doubt"

@@ -2,7 +2,8 @@
 //!
 //! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside the
 //! folder, in `_FOLDER.purlin/PIPELINE`, which other readers of the parent skip for its underscore.
-//! Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other place cannot be used.
+//! Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other location
+//! cannot be used.
 //!
 //! Whoever creates `v1.json` inside the folder decides. If that file is empty, it is a *marker*, and the
 //! journal is beside the folder. The marker is created after that journal, and is deleted with the
@@ -13,7 +14,7 @@ use crate::store::{Store, is_bucket};
 use bytes::Bytes;
 use purlin_pipelines::Error;
 
-/// The places of one pipeline's journal.
+/// The possible locations of one pipeline's journal.
 pub(super) struct Homes {
     pub(super) inside: String,
     /// `None` for a whole bucket.

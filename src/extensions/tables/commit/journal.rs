@@ -1,4 +1,4 @@
-//! The `parquet` sink's commits: numbered positions in one of the places of `home`.
+//! The `parquet` sink's commits: numbered positions in one of the locations of `home`.
 
 use super::home::Homes;
 use super::instance::dropped;
@@ -17,7 +17,7 @@ pub(crate) struct Journal {
     /// The URL of the marker, if the journal is beside the folder.
     marker: Option<String>,
     instance: Instance,
-    /// Tells this journal from an earlier one in the same place.
+    /// Tells this journal from an earlier one in the same location.
     id: String,
     position: Position,
     names: Names,
@@ -104,7 +104,8 @@ impl Journal {
                 return Ok(journal);
             };
             if homes.probe(beside, store, instance).await.is_err() {
-                // The place is at fault, and not an outage, if the folder works between two failures.
+                // The location is at fault, and not an outage, if the folder works between two
+                // failures.
                 homes.probe(&homes.inside, store, instance).await?;
                 if let Err(error) = homes.probe(beside, store, instance).await {
                     purlin_base::warn!(

@@ -43,7 +43,7 @@ impl Cells {
         }
     }
 
-    /// Adds a value, and returns its place in [`Self::bytes`].
+    /// Adds a value, and returns its position in [`Self::bytes`].
     #[inline]
     pub(crate) fn push(
         &mut self,

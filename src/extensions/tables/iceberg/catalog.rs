@@ -1,4 +1,4 @@
-//! The place that says which metadata of a table is current.
+//! The catalog, which says which metadata of a table is current.
 
 use super::metadata::{Metadata, Update};
 use crate::types::{PartitionSpec, Schema};

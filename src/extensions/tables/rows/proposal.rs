@@ -8,7 +8,7 @@ use purlin_schema::{Temporal, parse_float};
 const MEMBERS_MAX: usize = 1000;
 const DEPTH_MAX: usize = 8;
 
-/// What the sample has had at one place.
+/// What the sample has had at one position.
 #[derive(Default)]
 enum Seen {
     #[default]

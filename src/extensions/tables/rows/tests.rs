@@ -1,4 +1,4 @@
-//! Conversions, judged by what a file then holds.
+//! Conversions, checked against what a file then holds.
 
 use super::*;
 use crate::files::{FileWriter, Footer};

@@ -257,7 +257,7 @@ impl Parser<'_> {
         Some(())
     }
 
-    /// Reads a string again from its `content`, and returns its place in `Tokens::unescaped`.
+    /// Reads a string again from its `content`, and returns its position in `Tokens::unescaped`.
     fn unescape(&mut self, content: usize) -> Option<(u32, u32)> {
         self.at = content;
         let first = self.tokens.unescaped.len();

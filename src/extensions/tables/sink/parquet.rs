@@ -1,7 +1,8 @@
 //! The `parquet` sink: plain files in a directory for each partition.
 //!
-//! A file is staged beside the journal, named by a commit, copied to its place, and then unstaged.
-//! That ends before the next commit, so only the last commit can have files left to publish.
+//! A file is staged beside the journal, named by a commit, copied to its final path, and then
+//! unstaged. That ends before the next commit, so only the last commit can have files left to
+//! publish.
 
 use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};

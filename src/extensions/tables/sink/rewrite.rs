@@ -129,7 +129,7 @@ async fn replace_all(
     Err(Error::Outage("other writers keep changing the table; run the command again".to_owned()))
 }
 
-/// The place of a file that replaces another.
+/// The location of a file that replaces another.
 struct InPlace<'a> {
     store: &'a Store,
     url: &'a str,
@@ -174,7 +174,7 @@ pub(super) async fn folder(
         match replace(store, file, request.is_dry_run).await {
             Ok(true) => (done.files, done.bytes) = (done.files + 1, done.bytes + bytes),
             Ok(false) => {}
-            // One damaged file must not keep the others from their repair.
+            // One corrupt file must not keep the others from their repair.
             Err(Error::Fatal(cause)) => {
                 purlin_base::warn!("{cause}");
                 done.left += 1;

@@ -75,9 +75,13 @@ impl Transform {
                 Some(Scalar::Int((murmur3(&wide.to_bytes()).cast_signed() & i32::MAX) % count))
             }
             Self::Truncate(width) => Some(match value {
-                Scalar::Int(it) => Scalar::Int(it.checked_sub(it.rem_euclid(width))?),
-                Scalar::Long(it) => Scalar::Long(it.checked_sub(it.rem_euclid(width.into()))?),
-                Scalar::Decimal(it) => Scalar::Decimal(it - it.rem_euclid(width.into())),
+                Scalar::Int(number) => Scalar::Int(number.checked_sub(number.rem_euclid(width))?),
+                Scalar::Long(number) => {
+                    Scalar::Long(number.checked_sub(number.rem_euclid(width.into()))?)
+                }
+                Scalar::Decimal(number) => {
+                    Scalar::Decimal(number - number.rem_euclid(width.into()))
+                }
                 text => text.shortened(width as usize),
             }),
         }

@@ -146,7 +146,7 @@ impl InFlight {
     }
 }
 
-/// Resolves when the response in flight is delivered, with `true`, or cut.
+/// Resolves when the response in flight is delivered, with `true`, or interrupted.
 async fn arrival(in_flight: &mut Option<InFlight>) -> bool {
     match in_flight {
         Some(response) => (&mut response.delivered).await.is_ok(),

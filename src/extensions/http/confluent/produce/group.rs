@@ -40,7 +40,7 @@ pub(super) struct Reports {
     pub(super) failure: Option<Error>,
 }
 
-/// What the report of a checked record will say, beside its place.
+/// What the report of a checked record will say, beside its position.
 struct Accepted {
     timestamp_ms: i64,
     /// The members `key` and `value`, each after a comma.

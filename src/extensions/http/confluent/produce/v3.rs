@@ -80,7 +80,7 @@ struct Upload {
     end: Option<Result<(), Error>>,
     buffer: BytesMut,
     scanner: Scanner,
-    /// Pays for the buffer.
+    /// The reservation for the buffer.
     charge: Charge,
 }
 

@@ -52,7 +52,7 @@ impl Follower {
         });
         let unmoved = stored.values().map(|entry| (entry.clone(), true));
         for (entry, is_unmoved) in unmoved.chain(renamed.map(|entry| (entry, false))) {
-            // Without a birth time, only the content tells a renamed file from a stranger.
+            // Without a birth time, only the content tells a renamed file from an unrelated one.
             if let Ok(Some(found)) = Found::open(&entry)
                 && let Some((old, _)) = self.absent.get(&found.id())
                 && (is_unmoved || old.mark.fits(found.file()).unwrap_or(false))

@@ -197,7 +197,8 @@ impl Alterations {
         }
     }
 
-    /// Applies what was found about the `examined` doubts. Returns the cause if the table has become stale.
+    /// Applies what was found about the `examined` partitions. Returns the cause if the table has
+    /// become stale.
     pub(super) fn settle(
         &mut self,
         label: &str,

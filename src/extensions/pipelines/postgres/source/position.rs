@@ -116,7 +116,8 @@ pub(super) enum Gap {
     Options,
 }
 
-/// A change's place in the stream. Its own LSN would not do: the rows of one `COPY` share theirs.
+/// A change's position in the stream. Its own LSN would not do: the rows of one `COPY` share
+/// theirs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Sequence {
     /// The LSN of the transaction's commit, or of the snapshot.

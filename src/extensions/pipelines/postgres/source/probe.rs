@@ -26,7 +26,7 @@ enum Fault {
 
 #[derive(Default)]
 pub(super) struct Probe {
-    /// The doubts that wait for the stream, by the OID of their table.
+    /// The unverified partitions that wait for the stream, by the OID of their table.
     round: Vec<(u32, UnverifiedPartitions)>,
     /// The transactions that had not ended when the round began.
     pending: Pending,
@@ -55,7 +55,8 @@ impl Pending {
 }
 
 impl Probe {
-    /// Examines the doubts that are due. Returns the cause if a table has become stale.
+    /// Examines the unverified partitions that are due. Returns the cause if a table has become
+    /// stale.
     pub(super) async fn step(
         &mut self,
         database: &Database,
@@ -286,7 +287,8 @@ impl Rows<'_> {
                 continue;
             }
             let Some(partition) = self.partition(oid).await? else { continue };
-            // One that was never written must have no row, and any other must have an old one.
+            // A partition that was never written must have no row, and any other must have an old
+            // one.
             let is_old = match is_unwritten {
                 true => self.pending.others(),
                 false => horizon.filter(|_| !is_published).map_or("false".to_owned(), older_than),

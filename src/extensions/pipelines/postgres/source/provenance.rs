@@ -19,7 +19,7 @@ pub(super) struct Provenance {
 }
 
 impl Provenance {
-    /// For the partitions in `changes`, which belong to `doubts`.
+    /// Loads the provenance of the partitions in `changes`, which are unverified.
     pub(super) async fn load(
         client: &Client,
         table: &Table,

@@ -32,7 +32,7 @@ impl SentinelRows {
         self.0.is_empty()
     }
 
-    /// Takes the row of `write`, unless the partition has a witness.
+    /// Takes the row of `write`, unless the partition has a sentinel.
     pub(super) fn appoint(&mut self, partition: u32, write: Write) {
         if self.0.values().all(|sentinel| sentinel.partition != partition) {
             let sentinel = SentinelRow { partition, xid: write.xid, is_lost: write.new.is_none() };

@@ -34,7 +34,7 @@ pub(super) struct Snapshot {
 struct Scan {
     rows: Pin<Box<CopyOutStream>>,
     layout: Layout,
-    /// The places of the key's columns in a row.
+    /// The positions of the key's columns in a row.
     key: Vec<usize>,
     /// For a table without a key.
     tally: Option<Tally>,
@@ -42,7 +42,8 @@ struct Scan {
     is_repeat: bool,
     /// See [`Copying::is_doubtful`].
     is_doubtful: bool,
-    /// Whether each row ends with a field that says if the topic has had it, or NULL if that is in doubt.
+    /// Whether each row ends with a field that says if the topic has had it, or NULL if that is
+    /// unknown.
     reports_sent: bool,
 }
 

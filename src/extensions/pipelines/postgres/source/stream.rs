@@ -49,7 +49,7 @@ struct Relation {
     label: String,
     /// The table as it is now.
     table: Table,
-    /// The places of that table's key columns in a row, if it has them all.
+    /// The positions of that table's key columns in a row, if it has them all.
     key: Option<Vec<usize>>,
     has_full_identity: bool,
     /// Whether it is going to be copied again, since `table` has other columns or values.
@@ -318,7 +318,7 @@ impl Relation {
         let label = scope.table(oid).label();
         let definition = position.alterations.definition(&label);
         let is_stale = position.alterations.is_stale(&label);
-        // A renamed column is found by its place and type.
+        // A renamed column is found by its position and type.
         let key: Option<Vec<usize>> = table
             .key_columns()
             .map(|part| {

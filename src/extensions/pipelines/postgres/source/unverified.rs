@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Former partitions of a table that are recognised if they are attached again.
 const DETACHED_PARTITIONS_MAX: usize = 1_024;
-/// Such transactions for all new partitions of a table. The rows of further ones are in doubt.
+/// Such transactions for all new partitions of a table. The rows of further ones stay unverified.
 const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// A partition that has a new file.
@@ -150,8 +150,12 @@ impl UnverifiedPartitions {
             let is_plain = now.has_kept_toast(old, oid);
             let new = Rewrite { oid, xid, is_published, is_plain, horizon };
             match self.open.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
-                Some(it) => {
-                    *it = Rewrite { is_plain: it.is_plain && is_plain, horizon: it.horizon, ..new }
+                Some(earlier) => {
+                    *earlier = Rewrite {
+                        is_plain: earlier.is_plain && is_plain,
+                        horizon: earlier.horizon,
+                        ..new
+                    }
                 }
                 None => self.open.rewritten.push(new),
             }
@@ -232,7 +236,7 @@ impl UnverifiedPartitions {
         self.truncated_by != old.truncated_by
     }
 
-    /// Drops the doubts that were `examined`.
+    /// Drops the unverified changes that were `examined`.
     pub(super) fn settle(&mut self, examined: &Changes, known: &Tree) {
         self.open.joined.retain(|oid| !examined.joined.contains(oid));
         self.open.returned.retain(|absence| !examined.returned.contains(absence));

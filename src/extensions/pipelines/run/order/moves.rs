@@ -74,7 +74,7 @@ impl Runs {
         });
         match runs.iter_mut().find(|run| run.last.partition == sighting.partition) {
             Some(run) => {
-                // A tombstone has the place of its delete event.
+                // A tombstone has the position of its delete event.
                 if sighting.deletes && run.last.deletes {
                     sighting.sequence = sighting.sequence.or(run.last.sequence);
                 }

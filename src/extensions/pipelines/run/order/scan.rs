@@ -1,7 +1,7 @@
 //! Reads ahead of the sink, to find the keys that are in several partitions.
 //!
-//! Such a key has a record outside its *home*, the partition that a hash of the key gives. So a survey
-//! only hashes keys, and just the keys that it has found displaced are compared.
+//! Such a key has a record outside its *home*, the partition that a hash of the key gives. So a
+//! scan only hashes keys, and just the keys that it has found displaced are compared.
 //!
 //! A truncation concerns every key. It is in each partition that its writer knew, so only the rows of
 //! partitions that were added later could overtake it.
@@ -26,7 +26,7 @@ const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32
 /// The size of the filter of displaced keys.
 const FILTER_WORDS: usize = 1 << 17;
 
-/// The tables whose truncations one survey keeps. A source has far fewer.
+/// The tables whose truncations one scan keeps. A source has far fewer.
 const TRUNCATED_MAX: usize = 1 << 14;
 
 /// The partition and the offset of a record of a topic.
@@ -64,7 +64,7 @@ fn sighting(record: &Record) -> (Action, Sighting) {
     (action, Sighting { partition, offset, timestamp_ms, sequence, deletes })
 }
 
-/// A table's truncations in a survey.
+/// A table's truncations in a scan.
 struct Truncated {
     /// The last one in the first partition that has any.
     last: Sighting,
@@ -173,7 +173,7 @@ impl Scanner<'_, '_> {
         Ok(consumer.is_finished().then_some(key_scan))
     }
 
-    /// Orders the records of the survey's suspects. Those below `positions` are applied already. Keys
+    /// Orders the records of the scan's suspects. Those below `positions` are applied already. Keys
     /// that do not fit into memory together are divided among several passes.
     pub(super) async fn compare(
         &mut self,

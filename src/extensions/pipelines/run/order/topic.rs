@@ -411,7 +411,7 @@ impl TopicOrder {
     }
 }
 
-/// Where applied records begin that may be later than the survey's displaced ones.
+/// Where applied records begin that may be later than the scan's displaced ones.
 async fn look_back(
     scanner: &Scanner<'_, '_>,
     key_scan: &KeyHashScan,

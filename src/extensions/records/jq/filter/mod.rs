@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 
 /// Bytes of a filter's source.
 const CODE_BYTES_MAX: usize = 16 * 1024;
-/// Records that are read before the filter judges them.
+/// Records that are read before the filter evaluates them.
 const CHUNK_RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug, thiserror::Error)]
@@ -131,7 +131,7 @@ impl Filter {
         self.warning.as_deref()
     }
 
-    /// Adds verdicts for the oldest records. It may add none, but repeated calls make progress.
+    /// Adds results for the oldest records. It may add none, but repeated calls make progress.
     async fn evaluate(&mut self) -> Result<(), Error> {
         let is_alone = self.suspects > 0;
         let fits =

@@ -1,7 +1,7 @@
 //! The process that runs a record filter, and the messages that it understands.
 //!
 //! The setup is the filter's source. An empty request asks for the outcome of compiling it. Any
-//! other says whether a warning is wanted, and has records. Its response has a verdict for one or
+//! other says whether a warning is wanted, and has records. Its response has a result for one or
 //! more of them, in order.
 
 use super::shortcut::Shortcut;
@@ -24,7 +24,7 @@ const MISS: u8 = 0;
 const MATCH: u8 = 1;
 /// The cause follows.
 const FAILED: u8 = 2;
-/// Its text follows, and then the verdict of the same record. A response has at most one.
+/// Its text follows, and then the result of the same record. A response has at most one.
 const WARNING: u8 = 3;
 
 /// A slow filter responds early, so that its parent can report progress.

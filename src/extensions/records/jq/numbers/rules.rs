@@ -145,7 +145,7 @@ impl<'a> Rules<'a> {
         self.number(value).ok_or_else(|| Error::str(cause()))
     }
 
-    /// Converts text for arithmetic, and leaves other values for jq to judge.
+    /// Converts text for arithmetic, and leaves other values to jq.
     pub(super) fn for_arithmetic(self, value: Val) -> ValR {
         if matches!(self.operand(&value), Operand::Plain(_) | Operand::Other) {
             return Ok(value);

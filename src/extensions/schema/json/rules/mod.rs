@@ -14,7 +14,7 @@ use regex_lite::Regex;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The verdict. Its reasons go to `findings`.
+/// Whether the schemas are compatible. The reasons go to `findings`.
 pub(super) fn reads(
     reader: &Graph,
     writer: &Graph,

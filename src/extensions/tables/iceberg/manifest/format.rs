@@ -67,11 +67,11 @@ impl Format {
     pub(super) fn partition_record(&self, partition: &Partition) -> Datum {
         let datum = |value: &Option<Scalar>| match value {
             None => Datum::Null,
-            Some(Scalar::Boolean(it)) => Datum::Boolean(*it),
-            Some(Scalar::Int(it)) => Datum::Integer((*it).into()),
-            Some(Scalar::Long(it)) => Datum::Integer(*it),
-            Some(Scalar::Float(it)) => Datum::Real((*it).into()),
-            Some(Scalar::Double(it)) => Datum::Real(*it),
+            Some(Scalar::Boolean(value)) => Datum::Boolean(*value),
+            Some(Scalar::Int(value)) => Datum::Integer((*value).into()),
+            Some(Scalar::Long(value)) => Datum::Integer(*value),
+            Some(Scalar::Float(value)) => Datum::Real((*value).into()),
+            Some(Scalar::Double(value)) => Datum::Real(*value),
             Some(other) => Datum::Bytes(other.to_bytes().into()),
         };
         Datum::Record(
@@ -89,11 +89,13 @@ impl Format {
             let (_, datum) = values.iter().find(|(found, _)| found == id)?;
             Some(Some(match (datum, kind) {
                 (Datum::Null, _) => return Some(None),
-                (Datum::Boolean(it), _) => Scalar::Boolean(*it),
-                (Datum::Integer(it), Type::Int | Type::Date) => Scalar::Int((*it).try_into().ok()?),
-                (Datum::Integer(it), _) => Scalar::Long(*it),
-                (Datum::Real(it), Type::Float) => Scalar::Float(*it as f32),
-                (Datum::Real(it), _) => Scalar::Double(*it),
+                (Datum::Boolean(value), _) => Scalar::Boolean(*value),
+                (Datum::Integer(value), Type::Int | Type::Date) => {
+                    Scalar::Int((*value).try_into().ok()?)
+                }
+                (Datum::Integer(value), _) => Scalar::Long(*value),
+                (Datum::Real(value), Type::Float) => Scalar::Float(*value as f32),
+                (Datum::Real(value), _) => Scalar::Double(*value),
                 (other, _) => Scalar::from_bytes(kind, other.bytes()?)?,
             }))
         };

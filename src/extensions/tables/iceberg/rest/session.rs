@@ -138,7 +138,7 @@ impl Session {
     /// The same for a request that returns a table, and may ask for credentials to its files.
     ///
     /// A catalog that cannot issue any refuses the request, in words that differ between versions. So
-    /// the request is repeated without that wish, until the catalog has once granted it.
+    /// the request is repeated without asking for them, until the catalog has once granted it.
     pub(super) async fn send_for_table(
         &self,
         url: &str,

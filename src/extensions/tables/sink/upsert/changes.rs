@@ -34,7 +34,7 @@ impl State {
 
 /// A key's next row.
 pub(super) struct NewRow {
-    /// Its place in the order of arrival.
+    /// The row's position in the order of arrival.
     pub(super) serial: u64,
     /// A later event may keep values from this.
     pub(super) json: Vec<u8>,
@@ -152,7 +152,7 @@ struct Batch<'a> {
     is_committed: &'a dyn Fn(u128) -> bool,
     mapper: &'a mut Mapper,
     format: &'a Arc<Format>,
-    /// The last delete event with its row. An insert in the same place is a change of key.
+    /// The last delete event with its row. An insert at the same position is a change of key.
     deleted: Option<(SourcePosition<'a>, Base)>,
     tombstones: Tombstones,
     /// The last partition whose keys turned out not to be the key columns.
