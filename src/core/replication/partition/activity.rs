@@ -3,8 +3,9 @@
 //! Invariants:
 //! - A partition rests only after a while without any input, and with nothing left to flush,
 //!   checkpoint, replicate, repair or report.
-//! - Any input, and any damage that is found, makes it active again, under its lock.
-//! - Compaction, tiering and the scrub change its files without an input. The next checkpoint flushes it.
+//! - Any input, and any corruption that is found, makes it active again, under its lock.
+//! - Compaction, tiering and the scrub change its files without an input. The next checkpoint
+//!   flushes it.
 
 use super::serve::Key;
 use super::{Inner, Partition};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// Time without an input after which periodic passes may leave a partition out.
 pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 
-/// The partitions of a table that do not rest.
+/// The keys of a table's partitions that are not resting.
 #[derive(Debug, Default)]
 pub(super) struct Active(Mutex<BTreeSet<Key>>);
 
@@ -48,7 +49,8 @@ impl Inner {
 }
 
 impl Partition {
-    /// Requests the flush that the periodic one leaves out, if the log has changed or failed at rest.
+    /// Requests the flush that the periodic one leaves out, if the log has changed or failed at
+    /// rest.
     pub(super) fn flush_if_resting(&self) {
         let is_due = {
             let inner = self.lock();
@@ -79,11 +81,12 @@ impl Partition {
 }
 
 impl Activity {
-    /// Precedes every input other than a tick.
+    /// Marks the partition active. It must precede every input other than a tick.
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
         if let Self::Resting(active, key) = std::mem::take(self) {
             active.keys().insert(key);
-            // The followers were caught up until now. Without this, the first record would make them late.
+            // The followers were caught up until now. Without this, the first record would make
+            // them late.
             let tick = Input::Tick { now_ms: clock.monotonic_ms() };
             let effects = replica::step(state, tick);
             purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");

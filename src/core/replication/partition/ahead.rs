@@ -1,12 +1,12 @@
-//! Reading ahead: whoever reads old records piece after piece finds the next one in memory, as it was read
-//! while the last one was under way to them.
+//! Reading ahead: whoever reads old records piece after piece finds the next one in memory, as it
+//! was read while the last one was under way to them.
 //!
 //! Invariants:
 //! - Nothing is read ahead for a read that did not go on where the one before had ended.
 //! - Nor is anything that its reader can stream from the page cache.
-//! - A piece that nobody asks for is gone after [`limits::READ_AHEAD_MS_MAX`].
+//! - A piece that nobody asks for is gone after [`READ_AHEAD_MS_MAX`].
 //!
-//! Must never: make a read fail, or give it anything else than it would have found.
+//! Reading ahead never makes a read fail, and never changes what it returns.
 
 use super::Partition;
 use crate::limits;
@@ -18,10 +18,10 @@ use purlin_storage::{Piece, ReadPlan};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long they are kept for whoever may ask.
+/// Milliseconds for which a piece that was read ahead waits for its reader.
 const READ_AHEAD_MS_MAX: u64 = 2_000;
 
-/// What is known about whoever reads old records of a partition.
+/// Detects sequential reads of a partition's old records, and holds the piece that is next.
 #[derive(Debug, Default)]
 pub(super) struct Ahead(Mutex<Slot>);
 
@@ -51,20 +51,20 @@ impl Ahead {
         self.0.lock().expected.as_ref().is_some_and(|expected| expected.from == plan.from())
     }
 
-    /// Notes where a read began and ended. Says whether it went on where the one before had ended.
+    /// Notes where a read began and ended. Returns whether it continued the previous read.
     fn goes_on(&self, from: Offset, next: Offset) -> bool {
         self.0.lock().ended.replace(next) == Some(from)
     }
 
     fn forget(&self, from: Offset) {
-        // Dropped without the lock.
+        // The piece is bound to a name, so that it is freed after the lock is released.
         let forgotten = self.0.lock().expected.take_if(|one| one.from == from);
         drop(forgotten);
     }
 }
 
 impl Partition {
-    /// Has the piece behind one that ended before `next` read too, if somebody reads piece after piece.
+    /// Starts reading from `next` in the background, if `done` continued the previous read.
     pub(super) fn read_ahead(&self, done: &ReadPlan, next: Offset, may_stream: bool) {
         if !self.ahead.goes_on(done.from(), next) {
             return;
@@ -74,7 +74,7 @@ impl Partition {
         let (sender, piece) = oneshot::channel();
         self.ahead.0.lock().expected = Some(Expected { from: next, piece });
         let myself = self.myself.clone();
-        // It ends by itself, soon.
+        // The task needs no handle, because it ends by itself after a bounded wait.
         drop(spawn::spawn("read ahead", async move {
             let piece = spawn::blocking("read ahead", move || plan.execute()).await.flatten();
             if let Some(piece) = piece

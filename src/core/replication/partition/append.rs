@@ -3,7 +3,8 @@
 //! Invariants:
 //! - Leadership and the minimum ISR are checked under the same lock as the append, so a deposed
 //!   leader writes nothing.
-//! - Batches get their offsets in the order of the calls. Restored and mirrored batches keep theirs.
+//! - Batches get their offsets in the order of the calls. Restored and mirrored batches keep
+//!   theirs.
 //! - An append is not yet a commit: [`super::Group`] waits for the high watermark.
 
 use super::serve::Batch;
@@ -18,11 +19,11 @@ use purlin_storage::{AppendError, Incoming, Origin, RestoredBatches};
 /// When a produce counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: nobody waits for an answer.
+    /// 0: the producer expects no response.
     None,
-    /// 1: once the leader has appended.
+    /// 1: the produce is done once the leader has appended it.
     Leader,
-    /// -1: once the high watermark passed it.
+    /// -1: the produce is done once the high watermark has passed it.
     All,
 }
 
@@ -86,7 +87,7 @@ impl Partition {
     /// Whether [`Self::append_as_coordinator`] would be taken now.
     ///
     /// # Errors
-    /// As that would give.
+    /// Those that the append would return.
     pub fn check_coordinator(&self, epoch: LeaderEpoch) -> Result<(), Error> {
         let inner = self.lock();
         inner.check_leader(epoch)?;
@@ -97,8 +98,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Appends a batch of a coordinator that loaded its state in `epoch`. Whether it is committed is
-    /// to be asked with [`Self::committed`].
+    /// Appends a batch of a coordinator that loaded its state in `epoch`. Whether it is committed
+    /// is to be asked with [`Self::committed`].
     ///
     /// # Errors
     /// [`Error::FencedEpoch`] and [`Error::NotLeader`] when that leadership is over, and as

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Is told of one change. Must not block.
+/// A callback for one change of a partition. It must not block.
 pub trait Watcher: Send + fmt::Debug {
     fn changed(&self);
 }
@@ -19,7 +19,7 @@ pub struct ChangeCount(u64);
 
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Written only under the lock of `watching`.
+    /// The count is written only under the lock of `watching`.
     count: AtomicU64,
     watching: Mutex<Watching>,
 }

@@ -30,8 +30,8 @@ impl Partition {
 }
 
 impl Checkpoints<'_> {
-    /// What to remember in the node's checkpoint files; `None` once closed or deleted. Moves on
-    /// only with [`Self::advance_recovery_point`].
+    /// What the node's checkpoint files should record; `None` once the replica is closed or
+    /// deleted. The recovery point advances only with [`Self::advance_recovery_point`].
     #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         let mut inner = self.0.lock();

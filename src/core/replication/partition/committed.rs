@@ -1,7 +1,7 @@
 //! The committed prefix of a replica, whatever its role: what a node without a quorum may serve.
 //!
-//! Invariant: nothing is said about offsets above the local high watermark. Another replica may have
-//! committed more.
+//! Invariant: nothing is said about offsets above the local high watermark. Another replica may
+//! have committed more.
 
 use super::{
     Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest, ReadResult,

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 /// The dirty ratio that is enough while the disk is nearly full.
 const URGENT_RATIO: f64 = 0.1;
 
-/// The smallest segment that is sealed early then.
+/// The smallest segment that is sealed early while the disk is nearly full.
 const URGENT_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
 
 /// What a log needs of the cleaner.
@@ -59,7 +59,8 @@ impl Compaction<'_> {
             if !log.config().compact {
                 return Ok(CompactionNeed::default());
             }
-            // A round needs space for what stays of a segment, so it has to come before the disk is full.
+            // A round needs space for what stays of a segment, so it has to come before the disk is
+            // full.
             let is_urgent = log.size_bytes() >= usable_bytes / 2;
             let has_sealed =
                 log.seal_for_compaction((usable_bytes / 2).max(URGENT_SEGMENT_BYTES_MIN))?;
@@ -80,14 +81,15 @@ impl Compaction<'_> {
         Ok(need)
     }
 
-    /// Does one round of compaction below `held_from`, with at most so many bytes of memory for keys.
-    /// `pace` is called with the bytes that were read or written since the last call; it may wait, or
-    /// end the round by saying no. Takes long, and holds up neither writers nor readers. `None` when
-    /// there was nothing to do, or the partition was cut, closed or stopped meanwhile.
+    /// Does one round of compaction below `held_from`, with at most so many bytes of memory for
+    /// keys. `pace` is called with the bytes that were read or written since the last call; it may
+    /// wait, or end the round by saying no. Takes long, and holds up neither writers nor readers.
+    /// `None` when there was nothing to do, or the partition was truncated, closed or stopped
+    /// meanwhile.
     ///
     /// # Errors
-    /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as they
-    /// were.
+    /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as
+    /// they were.
     pub fn compact_below(
         &self,
         held_from: Option<Offset>,
@@ -115,13 +117,14 @@ impl Compaction<'_> {
         }
     }
 
-    /// The runs that have ended since the replica was opened. Even a failed one may have removed records.
+    /// The runs that have ended since the replica was opened. Even a failed one may have removed
+    /// records.
     pub fn runs(&self) -> u64 {
         self.0.compactions.load(Ordering::Acquire)
     }
 
-    /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its
-    /// replica. All else concerns the compaction alone.
+    /// Handles a failed round. Corruption is repaired from other replicas, and a failed log stops
+    /// its replica. Any other error affects only the compaction.
     fn failed(&self, error: purlin_storage::Error) -> Error {
         if matches!(error, purlin_storage::Error::Corrupt { .. }) {
             self.0.integrity().found_corruption(&error);
@@ -136,8 +139,8 @@ impl Partition {
         Compaction(self)
     }
 
-    /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record has
-    /// waited for too long. `None` where the topic is not compacted.
+    /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record
+    /// has waited for too long. `None` where the topic is not compacted.
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
@@ -145,7 +148,7 @@ impl Partition {
         Ok(self.compaction().need(u64::MAX)?.due)
     }
 
-    /// Takes up what a checkpoint remembers of an earlier run's compaction.
+    /// Restores the compacted offset that a checkpoint recorded before the restart.
     pub fn restore_compacted_offset(&self, offset: Offset) {
         if let Some(log) = self.lock().log.as_mut() {
             log.restore_compacted_offset(offset);

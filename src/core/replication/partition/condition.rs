@@ -1,13 +1,14 @@
 //! The life cycle of a local replica. Pure.
 //!
-//! Invariant: a failure and the end are final, and the first failure's reason stays. A reopened replica is a new one.
+//! Invariant: a failure and the end are final, and the first failure's reason stays. A reopened
+//! replica is a new one.
 
 #[derive(Debug)]
 pub(super) struct Condition {
     storage: Storage,
     /// The log is about to be closed or given up.
     is_ending: bool,
-    /// Only truncating and fetching again repairs its damage.
+    /// Only truncating and fetching again repairs its corruption.
     must_refetch: bool,
     /// A flush found no file descriptor or space, and has to be repeated.
     is_flush_postponed: bool,
@@ -53,7 +54,8 @@ impl Condition {
         is_first
     }
 
-    /// The failure says nothing against the disk, as when a damaged log hands its leadership to a peer.
+    /// Records that the disk did not cause the failure, as when a corrupt log yields its
+    /// leadership.
     pub(super) fn excuse_disk(&mut self) {
         if let Storage::Failed { is_disk_excused, .. } = &mut self.storage {
             *is_disk_excused = true;
@@ -64,7 +66,7 @@ impl Condition {
         matches!(self.storage, Storage::Failed { is_disk_excused: true, .. })
     }
 
-    /// The failure was found where the node cannot be told.
+    /// Keeps the failure for [`Self::take_report`], because the caller cannot notify the node.
     pub(super) fn defer_report(&mut self) {
         if let Storage::Failed { is_report_due, .. } = &mut self.storage {
             *is_report_due = true;

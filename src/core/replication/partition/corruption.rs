@@ -1,13 +1,13 @@
-//! Damaged bytes: never served, and repaired from another replica.
+//! Corrupt bytes: never served, and repaired from another replica.
 //!
-//! Usually a replica keeps its role, and [`super::repair`] replaces the damaged range. The rest of
-//! this page is the fallback, for compacted ranges, for ranges that end inside a batch of the leader,
-//! and for contents that are wrong despite their checksums.
+//! Usually a replica keeps its role, and [`super::repair`] replaces the corrupt range. The rest of
+//! this page is the fallback, for compacted ranges, for ranges that end inside a batch of the
+//! leader, and for contents that are wrong despite their checksums.
 //!
 //! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
-//! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
-//! and the leader has answered that it counts no more than that, it cuts its log there, and copies.
-//! It must not cut while it may still be elected.
+//! its leader from the corruption on, which makes the leader take it out of ISR and ELR; once it is
+//! out, and the leader has responded that it counts no more than that, it truncates its log there,
+//! and copies. It must not truncate while it may still be elected.
 
 use super::follow::view_of;
 use super::{Inner, Partition};
@@ -73,8 +73,8 @@ impl Integrity<'_> {
         self.0.lock().log.as_ref().and_then(Log::corrupt_from)
     }
 
-    /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
-    /// them, so an election has to know whether they are intact. May wait for the disk.
+    /// Reads the records above the high watermark, once in a leader epoch. No other replica may
+    /// have them, so an election has to know whether they are intact. May wait for the disk.
     pub fn verify_tail(&self) {
         let mut from = {
             let mut inner = self.0.lock();
@@ -98,9 +98,9 @@ impl Integrity<'_> {
         }
     }
 
-    /// No leader epoch newer than `newest` was ever decided: a log that has one is damaged there. (No
-    /// checksum covers the epoch of a batch.) To be called only with metadata that is newer than all
-    /// that this node has written before it started.
+    /// No leader epoch newer than `newest` was ever decided: a log that has one is corrupt there.
+    /// (No checksum covers the epoch of a batch.) To be called only with metadata that is newer
+    /// than all that this node has written before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
         let mut inner = self.0.lock();
         let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
@@ -109,7 +109,7 @@ impl Integrity<'_> {
         let name = &self.0.name;
         purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
         if alone {
-            // Nobody has better records.
+            // This leader is the whole ISR, so no replica has better records to fetch.
             log.epochs_mut().forget_after(newest);
             let end = log.log_end_offset();
             log.epochs_mut().assign(newest, end);
@@ -120,7 +120,7 @@ impl Integrity<'_> {
         self.0.release(inner);
     }
 
-    /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
+    /// Notes that the leader of `epoch` relies on nothing above `offset` in this replica's log: see
     /// [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
         spawn::in_place(|| self.0.change(|inner| inner.repair(self.0.node, epoch, offset)));
@@ -129,7 +129,7 @@ impl Integrity<'_> {
     /// Reads cold records for a follower. May wait for the disk.
     pub(super) fn read_for_replica(&self, plan: &ReadPlan) -> Result<Bytes, ReplicaError> {
         match plan.execute() {
-            // Deleted meanwhile, or the first batch is larger than what is left of the answer.
+            // The records were deleted meanwhile, or the first batch does not fit the response.
             Ok(bytes) if bytes.is_empty() => Err(ReplicaError::NameAgain),
             Ok(bytes) => Ok(bytes),
             Err(purlin_storage::Error::Moved) => Err(ReplicaError::NameAgain),
@@ -140,17 +140,17 @@ impl Integrity<'_> {
         }
     }
 
-    /// Draws the consequences of a failed read from the disk.
+    /// Handles a failed read: corruption is recorded, and any other disk fault stops the replica.
     pub(super) fn read_failed(&self, error: &purlin_storage::Error) {
         match error {
             purlin_storage::Error::Corrupt { .. } => self.found_corruption(error),
-            // Nothing is wrong with the disk.
+            // A shortage of resources is no fault of the disk, so the replica keeps running.
             _ if error.is_shortage() => {}
             _ => self.0.change(|inner| inner.fail_with(error)),
         }
     }
 
-    /// Remembers damage that a read has found.
+    /// Remembers corruption that a read has found.
     pub(super) fn found_corruption(&self, error: &purlin_storage::Error) {
         let purlin_storage::Error::Corrupt { offset, .. } = error else { return };
         let mut inner = self.0.lock();
@@ -163,7 +163,7 @@ impl Integrity<'_> {
 }
 
 impl Inner {
-    /// Remembers damage.
+    /// Records that the log is corrupt at `offset`.
     fn corrupt_at(&mut self, offset: Offset) {
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.mark_corrupt(offset) {
@@ -196,7 +196,7 @@ impl Inner {
         self.corrupt_at(from);
     }
 
-    /// Ends the fallback once a truncation or the log start has removed the damage.
+    /// Ends the fallback once a truncation or the log start has removed the corruption.
     pub(super) fn end_refetch_if_intact(&mut self) {
         if self.condition.must_refetch()
             && let Some(log) = self.log.as_ref().filter(|log| log.corrupt_from().is_none())
@@ -206,7 +206,7 @@ impl Inner {
         }
     }
 
-    /// Whether damage is repaired in place, rather than by truncating and fetching again.
+    /// Whether corruption is repaired in place, rather than by truncating and fetching again.
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
@@ -244,7 +244,7 @@ impl Inner {
         self.step_aside(&format!("corrupt at {corrupt_at}; another replica takes over"))
     }
 
-    /// For a follower that has every committed record again.
+    /// Removes the record of a lost tail, once this follower has every committed record again.
     pub(super) fn forget_missing_tail(&mut self) {
         if let Some(Err(error)) = self.log.as_mut().map(Log::forget_missing_tail) {
             purlin_base::warn!(%error, "the record of a repaired loss was not removed");
@@ -268,7 +268,8 @@ impl Inner {
         }
     }
 
-    /// Where the log ends for the leader: at the damage, if the leader can do without this replica.
+    /// Where the log ends for the leader: at the corruption, if the leader can do without this
+    /// replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
@@ -284,10 +285,11 @@ impl Inner {
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
 
-    /// Cuts damage away, if this replica follows and will not be elected: by the metadata it is in
-    /// neither the ISR nor the ELR, and the leader has said that it does not count with what lies
-    /// above `spared_above`, where the damage begins. The metadata alone would not do: the leader
-    /// may know of a fetch at the full end, and be about to ask for this replica's return.
+    /// Truncates the corrupt records, if this replica follows and cannot be elected. The metadata
+    /// must list it in neither the ISR nor the ELR, and the leader must have said that it relies on
+    /// nothing above `spared_above`, where the corruption begins. The metadata alone is not enough:
+    /// the leader may have seen a fetch at the full log end, and be about to propose this replica
+    /// for the ISR.
     fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
         let safe = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);

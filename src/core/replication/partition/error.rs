@@ -34,7 +34,7 @@ pub enum Error {
     /// The ISR is smaller than `min.insync.replicas`; nothing was written.
     #[error("fewer in-sync replicas than min.insync.replicas; nothing was written")]
     NotEnoughReplicas,
-    /// As above, but the write happened before the ISR shrank.
+    /// The ISR fell below `min.insync.replicas` after the write was appended.
     #[error("written, but there are fewer in-sync replicas than min.insync.replicas")]
     NotEnoughReplicasAfterAppend,
     /// This replica's storage failed, and it is stopped.
@@ -43,7 +43,7 @@ pub enum Error {
     /// The topic's `cleanup.policy` does not let records be deleted.
     #[error("records of {0} cannot be deleted: its cleanup.policy does not name 'delete'")]
     NotDeletable(TopicPartition),
-    /// Stored bytes are damaged; they are not served.
+    /// Stored bytes are corrupt; they are not served.
     #[error("{0}")]
     Corrupt(String),
     /// The log refused the batch.

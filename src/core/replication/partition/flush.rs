@@ -78,7 +78,7 @@ impl Partition {
         self.change(|inner| {
             let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_ending())?);
             if job.is_none() {
-                // Nothing to flush, or the log found that it cannot be flushed at all.
+                // Either there is nothing to flush, or the log has failed and cannot be flushed.
                 inner.fail_if_log_did();
             }
             job

@@ -1,7 +1,8 @@
 //! The follower's side of replication: applies the leader's fetch responses to the local log.
 //!
 //! Invariants:
-//! - A response from an older leader epoch, or to a fetch from before a truncation, changes nothing.
+//! - A response from an older leader epoch, or to a fetch from before a truncation, changes
+//!   nothing.
 //! - The recovery point is lowered before the log is truncated below it.
 //! - The leader epochs of appended batches never decrease, and never exceed the sender's.
 
@@ -44,7 +45,7 @@ pub(super) struct FollowerStatus {
 }
 
 impl FollowerStatus {
-    /// Takes the end of a flush. Returns what a sound replica reports of it.
+    /// Notes a finished flush. Returns the report that a confirmed and intact replica sends for it.
     pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
         let position = &mut self.position;
         position.flushed = position.flushed.max(upto).min(position.end);
@@ -96,7 +97,8 @@ pub enum Took {
         /// Whether the leader has committed more than this log has: this replica is behind.
         behind: bool,
     },
-    /// The log or its epochs were truncated, or are about to be: fetch again from where it ends now.
+    /// The log or its epochs were truncated, or are about to be: fetch again from where it ends
+    /// now.
     Truncated,
 }
 
@@ -115,19 +117,20 @@ pub enum FollowError {
 }
 
 impl Partition {
-    /// Where this replica stands, if it follows and can append.
+    /// This replica's fetch position, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
         self.lock().follower_status(self.node).map(|status| status.position)
     }
 
-    /// Needs no lock while the replica is sound.
+    /// The follower's status. A confirmed and intact replica reads it from the inbox, without
+    /// locking.
     pub(super) fn follower_status(&self) -> Option<FollowerStatus> {
         self.inbox.follower_status().or_else(|| self.lock().follower_status(self.node))
     }
 
-    /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `fetch_offset`.
-    /// May wait for the disk.
+    /// Takes a leader's response to a fetch that was made in `leader_epoch` from the log end
+    /// `fetch_offset`. May wait for the disk.
     ///
     /// # Errors
     /// [`FollowError`]. What was appended before the error stays.
@@ -262,7 +265,8 @@ impl Inner {
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
         {
-            // If the leader's epoch spans all that was committed, the records above that are no loss.
+            // If the leader's epoch spans all that was committed, the records above that are no
+            // loss.
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
             for order in &mut orders {
@@ -286,7 +290,7 @@ impl Inner {
         Ok(self.with_lag(took))
     }
 
-    /// Adds whether this replica is behind.
+    /// Completes `took` with whether this replica is behind the leader's high watermark.
     fn with_lag(&mut self, mut took: Took) -> Took {
         if let Took::Records { bytes, behind } = &mut took {
             *behind = self
@@ -347,8 +351,9 @@ impl Inner {
                 return Ok(Took::Stale);
             }
             Order::Truncate { to, .. } if to < log.compacted_offset() => {
-                // What was compacted away below may have been overtaken by what is about to go, and
-                // the leader may have it still: only a copy from the start on is sure to be whole.
+                // Compaction may have removed records in favour of those that are now truncated.
+                // The leader may still have them, so only a copy from the log start is sure to be
+                // complete.
                 (log.log_start_offset(), true, true)
             }
             Order::Truncate { to, unclean } => (to, unclean, false),
@@ -356,7 +361,8 @@ impl Inner {
             Order::CopyAfresh { at } => (at, false, true),
         };
         if self.promise.forbids(to) {
-            // The leader will say the same again.
+            // The checkpoint must be lowered first. The leader repeats its response to the next
+            // fetch.
             self.promise.announce_truncation(to);
             self.deferred.recovery_point_lowered = true;
             return Ok(Took::Truncated);

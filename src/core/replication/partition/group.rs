@@ -28,8 +28,8 @@ pub struct Group {
 #[derive(Debug, Clone, Copy)]
 pub struct Written {
     pub appended: Appended,
-    /// Whether it is done only with its outcome in [`Group::commit`]. During a handover, that is also
-    /// so for a write with fewer `acks`.
+    /// Whether it is done only with its outcome in [`Group::commit`]. During a handover, that is
+    /// also so for a write with fewer `acks`.
     pub waits: bool,
 }
 
@@ -70,8 +70,8 @@ impl Group {
         self.waiter.is_some()
     }
 
-    /// Waits for all commits, at most until `deadline`. Gives the outcome of each write that waits, in
-    /// the order of the appends. They fail as [`Partition::committed`] does.
+    /// Waits for all commits, at most until `deadline`. Gives the outcome of each write that waits,
+    /// in the order of the appends. They fail as [`Partition::committed`] does.
     pub async fn commit(self, deadline: Instant) -> impl Iterator<Item = Result<(), Error>> {
         if let Some(waiter) = &self.waiter {
             let _ = timeout_at(deadline, poll_fn(|context| waiter.poll(context))).await;

@@ -91,8 +91,8 @@ impl PlannedHandover<'_> {
         Ok(handover.close(replica, self.0.monotonic_ms(), span_ms))
     }
 
-    /// Precedes [`Partition::assign`]. A leader that planned stops have left in the minority acknowledges
-    /// only what is committed.
+    /// Must be called before [`Partition::assign`]. A leader that planned stops have left in the
+    /// minority acknowledges only what is committed.
     pub fn set_in_minority(&self, is_in_minority: bool) {
         self.0.lock().handover.set_in_minority(is_in_minority);
     }
@@ -126,7 +126,8 @@ impl PlannedHandover<'_> {
     }
 }
 
-/// Whether the log has `promised` records from `offset` on. Those of later epochs have replaced them.
+/// Whether the log has `promised` records from `offset` on. Those of later epochs have replaced
+/// them.
 pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
     let Some((epoch, end)) = promised else { return false };
     offset < end.min(log.epochs().first_after(epoch).unwrap_or_else(|| log.log_end_offset()))

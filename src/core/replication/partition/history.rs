@@ -138,7 +138,7 @@ impl SharedHistory<'_> {
         let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log, epoch)) else {
             return;
         };
-        // The checkpoint first, or a power loss would look like a loss of records.
+        // The checkpoint is lowered first, or a power loss would look like a loss of records.
         inner.promise.announce_truncation(end);
         inner.step(Input::Stand { epoch });
         inner.deferred.recovery_point_lowered = true;

@@ -16,7 +16,7 @@ impl Partition {
 }
 
 impl Holdings<'_> {
-    /// May wait for the disk.
+    /// Gives back disk space that the log has reserved and not used. May wait for the disk.
     pub fn release_unused(&self) {
         if let Some(Err(error)) = self.0.lock().log.as_mut().map(Log::release_unused) {
             purlin_base::debug!(partition = %self.0.name, %error, "reserved space was not given back");
@@ -30,7 +30,8 @@ impl Holdings<'_> {
         }
     }
 
-    /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
+    /// Expires idempotency keys. Returns how many are left, and whether new ones were being
+    /// refused.
     pub fn expire_keys(&self, lifetime_ms: i64) -> (usize, bool) {
         self.0.lock().log.as_mut().map_or((0, false), |log| log.expire_keys(lifetime_ms))
     }

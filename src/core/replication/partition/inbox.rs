@@ -1,11 +1,12 @@
-//! What passes between a partition, the flusher and the other replicas without the partition's lock.
+//! What passes between a partition, the flusher and the other replicas without the partition's
+//! lock.
 //!
-//! An append leaves its flush job here, ready for the flusher. The end of that flush and the followers'
-//! acknowledgements wait here until one of them completes a commit ([`short`]).
+//! An append leaves its flush job here, ready for the flusher. The end of that flush and the
+//! followers' acknowledgements wait here until one of them completes a commit ([`short`]).
 //!
 //! Invariants:
-//! - Whoever takes the partition's lock empties the inbox first, so it sees all that has arrived. It also
-//!   takes back a flush job that has not begun, so later appends still share that sync.
+//! - Whoever takes the partition's lock empties the inbox first, so it sees all that has arrived.
+//!   It also takes back a flush job that has not begun, so later appends still share that sync.
 //! - The inbox describes the partition as of the last release of that lock.
 //!
 //! Its own lock is taken after the partition's, and is never held during I/O.
@@ -53,7 +54,7 @@ enum Flush {
 pub(super) enum Posted {
     /// A leader's commit still waits for its followers.
     Held,
-    /// A follower has this to tell its leader.
+    /// A follower has to send this report to its leader.
     Reported(FlushReport),
     /// The partition has to take it under its lock.
     Refused,
@@ -133,8 +134,9 @@ impl Inbox {
         self.has_mail().then(|| self.with(|contents| contents.end_flush(inner)))?
     }
 
-    /// Precedes each release of the partition's lock: delivers what has arrived meanwhile, prepares the
-    /// flush of a lone append, and describes the partition anew. Returns whether it leads on the short path.
+    /// Precedes each release of the partition's lock: delivers what has arrived meanwhile, prepares
+    /// the flush of a lone append, and describes the partition anew. Returns whether it leads on
+    /// the short path.
     pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);

@@ -23,7 +23,7 @@ pub struct Position {
 /// Why a replica cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// It should pass soon.
+    /// The obstacle is temporary, so the audit can retry.
     Busy(String),
     /// The log start has moved up to this offset.
     Overtaken(Offset),
@@ -52,7 +52,7 @@ impl Partition {
 }
 
 impl Audited<'_> {
-    /// Where its log stands.
+    /// The offsets of the replica's log.
     pub fn position(&self) -> Result<Position, Obstacle> {
         let inner = self.partition.lock();
         let log = inner.audited_log(self.epoch)?;

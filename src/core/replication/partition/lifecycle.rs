@@ -31,7 +31,7 @@ pub struct OpenOptions {
     pub node: NodeId,
     /// The partition's directory; made if it is missing.
     pub dir: PathBuf,
-    /// Where that is.
+    /// The disk that holds the directory.
     pub disk: Arc<dyn Disk>,
     /// The log's settings.
     pub config: LogConfig,
@@ -45,14 +45,14 @@ pub struct OpenOptions {
     pub clock: Arc<dyn Clock>,
     /// The node's flusher.
     pub flusher: Flusher,
-    /// Who listens to the partition.
+    /// Receives the partition's events for the node.
     pub notices: Arc<dyn Notices>,
 }
 
 /// What the metadata says about a partition that has a replica here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
-    /// Who leads; [`NodeId::NONE`] for nobody.
+    /// The leader; [`NodeId::NONE`] if there is none.
     pub leader: NodeId,
     /// Counts the leaders.
     pub leader_epoch: LeaderEpoch,
@@ -62,7 +62,7 @@ pub struct Assignment {
     pub replicas: Vec<(NodeId, Option<BrokerEpoch>)>,
     /// The in-sync replicas.
     pub isr: BTreeSet<NodeId>,
-    /// Who may be elected although not in sync (KIP-966).
+    /// The eligible leader replicas, which may be elected although they are not in sync (KIP-966).
     pub elr: BTreeSet<NodeId>,
 }
 
@@ -127,7 +127,7 @@ impl Partition {
         Ok((partition, report))
     }
 
-    /// Takes what the metadata decided. An older decision than the one in force changes nothing.
+    /// Applies the metadata's leader, replicas and ISR. An outdated assignment changes nothing.
     pub fn assign(&self, node: NodeId, assignment: Assignment) {
         let Assignment { leader, leader_epoch: epoch, partition_epoch, replicas, isr, elr } =
             assignment;
@@ -176,13 +176,13 @@ impl Partition {
         self.release(inner);
     }
 
-    /// Takes new settings of the topic.
+    /// Applies the topic's new settings.
     pub fn configure(&self, config: LogConfig, settings: Settings) {
         let mut inner = self.lock();
         if let Some(log) = inner.log.as_mut() {
             log.set_config(config);
         }
-        // First, or write caching would acknowledge batches that could not be written.
+        // This check comes first, or write caching would acknowledge batches that were not written.
         inner.fail_if_log_did();
         inner.step(Input::Configured(settings));
         self.release(inner);
@@ -203,7 +203,8 @@ impl Partition {
         self.retry_flush();
     }
 
-    /// Repeats a flush that found no file descriptor, and reports a failed background sync or a panic.
+    /// Repeats a flush that found no file descriptor, and reports a failed background sync or a
+    /// panic.
     pub fn retry_flush(&self) {
         let mut inner = self.lock();
         let flush = inner.condition.take_postponed_flush()

@@ -9,7 +9,7 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::Log;
 use std::ops::Range;
 
-/// A replica's standing as a witness of the partition's history.
+/// How far a replica's log can be trusted as evidence of the partition's history.
 #[derive(Debug)]
 pub(super) struct LogTrust {
     records_commits: bool,
@@ -67,7 +67,8 @@ impl LogTrust {
     }
 
     /// Whether recovery has left nothing but corrupt ranges at `offsets`, and no file proves their
-    /// epochs. They hide the epochs that began there, so a leader that has those records rejects them too.
+    /// epochs. They hide the epochs that began there, so a leader that has those records rejects
+    /// them too.
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_corrupt
             && self.was_recovered(offsets.start)
@@ -115,7 +116,7 @@ impl Partition {
 }
 
 impl Commits<'_> {
-    /// Precedes [`Partition::assign`]. `records_commits` says that the node proposes
+    /// Must be called before [`Partition::assign`]. `records_commits` says that the node proposes
     /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
     /// this replica was absent.
     pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {

@@ -21,9 +21,10 @@
 //! - Leadership is checked under the same lock as the append or read that it allows.
 //! - The lock is never held across an await, and every change of the high watermark happens
 //!   under it.
-//! - A produce with `acks=all` is answered only after the high watermark passed it; a duplicate
+//! - A produce with `acks=all` is acknowledged only after the high watermark passed it; a duplicate
 //!   only after it passed the original (`DurableAcknowledgement`).
-//! - After a failed write, sync or assertion the replica is stopped: nothing it holds is acknowledged.
+//! - After a failed write, sync or assertion the replica is stopped: nothing it holds is
+//!   acknowledged.
 //!
 //! A partition never elects a leader or reads the metadata: the node calls [`Partition::assign`].
 
@@ -113,7 +114,7 @@ pub trait Notices: Send + Sync + fmt::Debug {
     fn storage_failed(&self, partition: &TopicPartition, topic_id: TopicId, reason: &str);
     /// The log start offset moved, and should soon be checkpointed.
     fn log_start_moved(&self, partition: &TopicPartition);
-    /// A follower has more on its disk: to be told to its leader at once, by
+    /// A follower has flushed more. The node must pass that to the leader at once, through
     /// [`fetcher::Manager::flushed`].
     fn flushed_as_follower(
         &self,
@@ -122,12 +123,13 @@ pub trait Notices: Send + Sync + fmt::Debug {
         _report: FlushReport,
     ) {
     }
-    /// A log was truncated, or is about to be, below what its recovery point checkpoint says. The checkpoint
-    /// must be written again before this returns, or after a crash it would miss what was removed, or
-    /// vouch for bytes that are appended only now.
+    /// A log was truncated, or is about to be, below what its recovery point checkpoint says. The
+    /// checkpoint must be written again before this returns, or after a crash it would miss what
+    /// was removed, or vouch for bytes that are appended only now.
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
-    /// The metadata has to record a commit before the high watermark advances: see [`Partition::commits`].
+    /// The metadata has to record a commit before the high watermark advances: see
+    /// [`Partition::commits`].
     fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
@@ -182,7 +184,8 @@ struct Inner {
     clock: Arc<dyn Clock>,
 }
 
-/// What is left to do once the lock is released. Of two proposals or reports the later counts.
+/// What is left to do once the lock is released. A later proposal or report replaces an earlier
+/// one.
 #[derive(Debug, Default, PartialEq)]
 #[must_use]
 struct DeferredActions {
@@ -200,14 +203,14 @@ struct DeferredActions {
     batch: Option<Batch>,
     /// There is something else that followers wait for: more records, another leadership or ISR.
     followers: bool,
-    /// Boxed, because every release of the lock moves this struct.
+    /// The ISR change request. It is boxed, because every release of the lock moves this struct.
     isr: Option<Box<IsrProposal>>,
     failed: Option<String>,
     report: Option<FlushReport>,
     /// The log was truncated, or is about to be, below what the last checkpoint says is on disk.
     recovery_point_lowered: bool,
     commit_withheld: bool,
-    /// What a follower has to do to its log; done by whoever gave the input.
+    /// What a follower has to do to its log. The caller that gave the input carries these out.
     orders: smallvec::SmallVec<Order, 1>,
 }
 
@@ -303,8 +306,8 @@ impl Partition {
         Ok(inner.led_log(LeaderEpoch::NONE)?.producers())
     }
 
-    /// Takes the lock and empties the inbox, so that the caller sees every flush and acknowledgement.
-    /// It can block, because the current holder may be waiting for the disk.
+    /// Takes the lock and empties the inbox, so that the caller sees every flush and
+    /// acknowledgement. It can block, because the current holder may be waiting for the disk.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         loop {
             let mut inner = self.lock_for_mail();
@@ -312,7 +315,8 @@ impl Partition {
                 return inner;
             }
             self.inbox.deliver(&mut inner, None);
-            // Mail has effects only if the log has failed meanwhile. The caller may only read.
+            // Delivery defers actions only if the log has failed meanwhile. They are run here,
+            // because a caller that only reads would not run them.
             if inner.deferred == DeferredActions::default() {
                 return inner;
             }
@@ -476,7 +480,8 @@ impl Inner {
                     deferred.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
                 }
                 Effect::AdvanceHighWatermark(high_watermark) => {
-                    // First, so that a fetch that follows the acknowledgement finds the records.
+                    // Consumers are woken first, so that a fetch that follows the acknowledgement
+                    // finds the records.
                     self.changes.announce();
                     self.waiters.reached(high_watermark, Outcome::of_commit(&self.replica));
                     (deferred.wake, deferred.is_announced) = (true, true);

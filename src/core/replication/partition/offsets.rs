@@ -60,7 +60,7 @@ impl OffsetSpec {
     }
 }
 
-/// A position that was looked up. Nothing found: all three "none".
+/// The result of a look-up. If nothing was found, it is [`Self::NOTHING`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
     /// The offset.
@@ -145,8 +145,8 @@ impl Partition {
         Ok(log.epoch_end_offset(requested_epoch))
     }
 
-    /// Checks a deletion of the records below `upto`; [`Offset::NONE`] (-1) means the high watermark.
-    /// Returns the log start that the metadata has to decide, with the leader epoch.
+    /// Checks a deletion of the records below `upto`; [`Offset::NONE`] (-1) means the high
+    /// watermark. Returns the log start that the metadata has to decide, with the leader epoch.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Storage`]; [`Error::OffsetOutOfRange`] above the high
@@ -175,7 +175,7 @@ impl Inner {
     fn deletable_upto(&self, name: &TopicPartition, upto: Offset) -> Result<Offset, Error> {
         let log = self.led_log(LeaderEpoch::NONE)?;
         if !log.config().delete {
-            // Where one record speaks for all before it, cutting the front would take keys away.
+            // A compacted log keeps each key's last record, so deleting its front would lose keys.
             return Err(Error::NotDeletable(name.clone()));
         }
         let start = log.log_start_offset();

@@ -1,8 +1,8 @@
 //! How a follower and its leader begin a fetch session. Every session is pipelined.
 //!
-//! Several fetches wait at the leader, and the oldest gets the next records. Naming a partition only
-//! acknowledges it, and the leader continues after what it has sent. To be served from its own end
-//! again, the follower also lists the partition as forgotten.
+//! Several fetches wait at the leader, and the oldest gets the next records. Naming a partition
+//! only acknowledges it, and the leader continues after what it has sent. To be served from its own
+//! end again, the follower also lists the partition as forgotten.
 
 /// The epoch of a session's first request. A leader of release 0.1.4 pipelines only after this one.
 pub(super) const FIRST_EPOCH: i32 = 1;

@@ -1,4 +1,5 @@
-//! A leader's part in restore points: its cut, and the snapshot that repairs may read.
+//! A leader's part in restore points: the offsets that it contributes, and the snapshot that
+//! repairs may read.
 
 use super::{Error, Partition};
 use purlin_base::env::sync::Mutex;
@@ -6,8 +7,8 @@ use purlin_base::types::point::{OffsetSnapshot, Snapshot};
 use purlin_base::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
-/// While it exists, no round of compaction begins, so no record after the cut replaces one before
-/// it. A partition has one at a time.
+/// While a hold exists, no round of compaction begins, so no record after the restore point
+/// replaces one before it. A partition has one hold at a time.
 #[derive(Debug)]
 pub struct Hold {
     _alive: Arc<()>,
@@ -24,7 +25,7 @@ struct PointState {
 }
 
 impl Partition {
-    /// The leader's offsets now.
+    /// The leader's current offsets, for a restore point. With `holds`, it also pauses compaction.
     pub fn cut(
         &self,
         epoch: LeaderEpoch,
@@ -38,7 +39,8 @@ impl Partition {
         let start = inner.log_start(log);
         let end = inner.replica.high_watermark();
         let cut = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
-        // Under the log's lock, so a round that misses it has read an earlier stable offset.
+        // The hold is set under the log's lock, so a round that misses it has read an earlier
+        // stable offset.
         let hold = holds.then(|| {
             let alive = Arc::new(());
             self.point.0.lock().hold = Arc::downgrade(&alive);

@@ -17,7 +17,7 @@ struct Mark {
     since_ms: i64,
 }
 
-/// Writes that wait.
+/// Writes that have waited long for their commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     pub waited_ms: i64,
@@ -26,7 +26,7 @@ pub struct Stall {
 }
 
 impl Progress {
-    /// Called after each step of the replica.
+    /// Marks the log end for timing, unless an earlier mark still waits. It runs after each step.
     pub(super) fn mark(&mut self, replica: &State, clock: &dyn Clock) {
         let epoch = replica.leader_epoch();
         let committed = replica.high_watermark();

@@ -41,7 +41,7 @@ impl Promise {
         self.truncation = Some(to);
     }
 
-    /// It is done, or no longer needed.
+    /// Forgets the announced truncation, once it is done or no longer needed.
     pub(super) fn end_truncation(&mut self) {
         self.truncation = None;
     }

@@ -1,4 +1,5 @@
-//! Reading: from the tail cache or the page cache at once, or from the disk away from the async workers.
+//! Reading: from the tail cache or the page cache at once, or from the disk away from the async
+//! workers.
 
 use super::tiers::Admit;
 use super::{Error, Inner, Partition};
@@ -47,9 +48,9 @@ pub struct ReadRequest {
 /// The records of a read.
 #[derive(Debug)]
 pub enum Records {
-    /// Here they are (or there are none).
+    /// The records are in memory, or there are none.
     Ready(Bytes),
-    /// They lie on disk: [`Partition::load`] fetches them.
+    /// The records are on disk, and [`Partition::load`] reads them.
     Cold(ReadPlan),
 }
 
@@ -62,7 +63,7 @@ impl Records {
         self
     }
 
-    /// Whether there is nothing to read for certain.
+    /// Whether the read is known to have no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self, Self::Ready(bytes) if bytes.is_empty())
@@ -131,8 +132,8 @@ impl Partition {
         Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
-    /// The replica that a consumer in `rack` should read from `offset` on (KIP-392): in its rack, in
-    /// sync, and with the most of the log. `None` for this node, which leads; also when no other
+    /// The replica that a consumer in `rack` should read from `offset` on (KIP-392): in its rack,
+    /// in sync, and with the most of the log. `None` for this node, which leads; also when no other
     /// is better, or this node does not lead.
     #[must_use]
     pub fn preferred_read_replica(
@@ -164,7 +165,7 @@ impl Partition {
     /// # Errors
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
-    /// watermark and log end the answer is empty.
+    /// watermark and log end the response is empty.
     pub fn read(&self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.reads_for(Audience::Consumer).read(request)
     }
@@ -173,7 +174,7 @@ impl Partition {
     /// the records were deleted meanwhile: the next read finds the log as it is then.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damaged bytes, which are never served; [`Error::Storage`] when the
+    /// [`Error::Corrupt`] for corrupt bytes, which are never served; [`Error::Storage`] when the
     /// disk does not read.
     pub async fn load(&self, records: Records) -> Result<Bytes, Error> {
         self.reads_for(Audience::Consumer).load(records).await
@@ -210,7 +211,8 @@ pub struct Reads<'a> {
 
 impl<'a> Reads<'a> {
     /// For a connection that can send records in parts, if there is one. Cached batches then come
-    /// back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`] shares them.
+    /// back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`] shares
+    /// them.
     #[must_use]
     pub fn in_parts(self, cursors: Option<&'a Cursors>) -> Self {
         Self { cursors, ..self }
@@ -236,7 +238,8 @@ impl<'a> Reads<'a> {
         Ok(if self.cursors.is_some() { response } else { response.joined() })
     }
 
-    /// As [`Self::load`], but shares what the tail cache holds, and streams what the page cache does.
+    /// As [`Self::load`], but shares what the tail cache holds, and streams what the page cache
+    /// does.
     pub async fn load_parts(self, records: Records) -> Result<Outgoing, Error> {
         if let (Records::Cold(plan), Some(cursors)) = (&records, self.cursors) {
             if let Some(shared) = plan.share() {
@@ -314,7 +317,7 @@ impl Inner {
         if request.offset < start && is_decided {
             return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
-        // Nor may it have heard yet that remote records are deleted.
+        // A follower may also not have heard yet that remote records are deleted.
         if request.offset < log.log_start_offset() {
             return Err(Error::NotLeader);
         }
@@ -324,7 +327,8 @@ impl Inner {
         Ok(log)
     }
 
-    /// Reads below the high watermark. Several cached batches stay a plan, so that none is copied here.
+    /// Reads below the high watermark. Several cached batches stay a plan, so that none is copied
+    /// here.
     pub(super) fn read(
         &self,
         log: &Log,

@@ -143,8 +143,8 @@ impl Rejected {
         is_known || !shard.get(&sent.key).is_some_and(|gap| gap.holds(sent))
     }
 
-    /// The start of a gap before the batch, if another node may have rejected it. librdkafka can send
-    /// later batches to a new leader before it retries those.
+    /// The start of a gap before the batch, if another node may have rejected it. librdkafka can
+    /// send later batches to a new leader before it retries those.
     fn rejected_elsewhere(&self, sent: &Sent, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(sent.key.0, sent.key.1).unzip();

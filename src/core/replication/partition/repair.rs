@@ -18,8 +18,8 @@ use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
 impl Partition {
-    /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were read;
-    /// it may wait, or cancel by returning false.
+    /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were
+    /// read; it may wait, or cancel by returning false.
     ///
     /// # Errors
     /// [`Error::Storage`] if a segment cannot be opened or isolated. A replica with peers is then
@@ -32,7 +32,7 @@ impl Partition {
         Repair(self).rebuild_txn_indexes()
     }
 
-    /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to answer
+    /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to respond
     /// with [`Self::read_range`]. Rebuilds corrupt transaction indexes. Returns the number of holes
     /// that were repaired.
     ///
@@ -150,7 +150,7 @@ impl Repair<'_> {
             Err(error) => {
                 let is_fault = error.is_disk_fault() && !Mutant::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.0.lock().replicas.are_several() {
-                    // In the ISR, it would count as a good copy.
+                    // The replica is stopped, because in the ISR it would count as a good copy.
                     self.0.change(|inner| inner.fail_with(&error));
                 }
                 Err(error.into())
@@ -158,7 +158,7 @@ impl Repair<'_> {
         }
     }
 
-    /// Runs a step under the lock, and draws the consequences of what it found.
+    /// Runs a step under the lock, and handles any corruption or failure that it found.
     fn change_log<T>(
         &self,
         step: impl FnOnce(&mut Log) -> Result<T, purlin_storage::Error>,
@@ -185,7 +185,7 @@ impl Repair<'_> {
         let (holes, epoch) = {
             let mut inner = self.0.lock();
             if !inner.repairs_ranges() {
-                // The damage may be older than this role, or than the compaction horizon.
+                // The corruption may be older than this role, or than the compaction horizon.
                 inner.corruption_changed();
                 self.0.release(inner);
                 return Ok(0);
@@ -219,8 +219,8 @@ impl Repair<'_> {
 
     /// Fetches a range, or begins the fallback if it may end inside a batch of the leader.
     ///
-    /// A follower's hole can hide a divergent epoch, so only an intact batch after it proves that it
-    /// ends where a batch of the leader does. Release 0.1.4 calls a range empty that does not.
+    /// A follower's hole can hide a divergent epoch, so only an intact batch after it proves that
+    /// it ends where a batch of the leader does. Release 0.1.4 calls a range empty that does not.
     fn fetch_unless_split(
         &self,
         request: &RangeRequest,

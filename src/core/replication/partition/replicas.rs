@@ -3,7 +3,7 @@
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
-/// Empty until the first assignment.
+/// The ISR, the ELR and the number of replicas. All are empty until the first assignment.
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
     isr: BTreeSet<NodeId>,
@@ -24,7 +24,7 @@ impl Replicas {
         self.isr.contains(&node)
     }
 
-    /// Such a replica has every committed record.
+    /// Whether `node` is in the ISR or the ELR, and so has every committed record.
     pub(super) fn is_electable(&self, node: NodeId) -> bool {
         self.is_in_sync(node) || self.elr.contains(&node)
     }

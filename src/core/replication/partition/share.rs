@@ -7,7 +7,8 @@ use purlin_storage::Origin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 
-/// Not stored: a replica that has just opened holds all its dead letters.
+/// The offset below which no dead letter is needed. It is not stored, so a replica that has just
+/// opened keeps all its dead letters.
 #[derive(Debug, Default)]
 pub struct Settled(AtomicI64);
 

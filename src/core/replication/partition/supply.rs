@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// One follower's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaFetch {
-    /// Who asks, and where its log stands.
+    /// The follower, and the end of its log.
     pub claim: FetchClaim,
     /// Everything below is on the follower's disk.
     pub flushed: Offset,
@@ -23,8 +23,8 @@ pub struct ReplicaFetch {
     pub bytes_max: usize,
     /// Return the first batch even if it is larger than `bytes_max`.
     pub at_least_one: bool,
-    /// Whether the follower says so now. If not, its session remembers it of an earlier request,
-    /// which has been counted; it is not counted again.
+    /// Whether this request carried the position. Otherwise the session remembers it from an
+    /// earlier request, which was counted, so it is not counted again.
     pub fresh: bool,
 }
 
@@ -44,7 +44,7 @@ pub enum ReplicaFetchResult {
         /// The batches.
         records: ReplicaRecords,
     },
-    /// The logs part before the follower's end.
+    /// The logs diverge before the follower's end.
     Diverging {
         /// The high watermark.
         high_watermark: Offset,
@@ -66,7 +66,8 @@ pub enum ReplicaRecords {
     Cold(ReadPlan),
 }
 
-/// A [`ReplicaFetchResult`] that is small enough to move cheaply, and holds one batch without an allocation.
+/// A [`ReplicaFetchResult`] that is small enough to move cheaply, and holds one batch without an
+/// allocation.
 #[derive(Debug)]
 pub(super) enum Supply {
     Records {
@@ -114,7 +115,7 @@ impl Supply {
     }
 }
 
-/// Where the followers' logs start, as told in which leader epoch.
+/// Each follower's log start, with the leader epoch in which it was reported.
 #[derive(Debug, Default)]
 pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
 
@@ -152,7 +153,7 @@ impl Followers<'_> {
         inner.log.as_ref()?.producer_state().snapshot_below(start).map(Bytes::from)
     }
 
-    /// Answers one follower's fetch, and counts what it says of itself if its log agrees with
+    /// Serves one follower's fetch, and counts what it says of itself if its log agrees with
     /// this one. Never waits for the disk's contents.
     ///
     /// # Errors
@@ -179,8 +180,8 @@ impl Followers<'_> {
         supply
     }
 
-    /// Counts a fetch that only acknowledges records, and takes the lock only if it completes a commit.
-    /// After `false` nothing is counted, and the fetch needs [`Self::fetch_from`].
+    /// Counts a fetch that only acknowledges records, and takes the lock only if it completes a
+    /// commit. After `false` nothing is counted, and the fetch needs [`Self::fetch_from`].
     pub(super) fn count_acknowledgement(&self, fetch: News) -> bool {
         match self.0.inbox.post_fetch(fetch) {
             Tallied::Held => true,
@@ -319,7 +320,8 @@ impl Inner {
                 let leader = self.replica.leader();
                 let progress = leader.and_then(|leader| leader.progress(claim.follower));
                 if progress.is_none_or(|progress| progress.end.is_none()) {
-                    // What was counted then was forgotten since, with reason.
+                    // The leader has discarded this follower's progress since, so it needs a fresh
+                    // position.
                     return Err(ReplicaError::NameAgain);
                 }
             }

@@ -66,7 +66,8 @@ impl Table {
         &self.rejected
     }
 
-    /// Lets all partitions, present and future, read their remote tiers. Only the first call counts.
+    /// Lets all partitions, present and future, read their remote tiers. Only the first call
+    /// counts.
     pub fn set_remote_reader(&self, reader: Box<dyn RemoteReader>) {
         self.remote.get_or_init(|| reader);
     }
@@ -137,13 +138,13 @@ impl Table {
         self.inner.read().ids.range(all).map(|(_, index)| *index).collect()
     }
 
-    /// How many there are.
+    /// The number of partitions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.inner.read().by_name.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table has no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

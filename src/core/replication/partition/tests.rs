@@ -276,7 +276,7 @@ async fn losing_the_leadership_ends_every_wait_and_its_writes_stay_unknown() {
         let outcome = committed.await;
         assert!(matches!(outcome, Err(Error::NotLeader)), "{outcome:?}");
     }
-    // Leading again does not make the old answer right: another record may be at the offset.
+    // Leading again does not make the old result right: another record may be at the offset.
     fixture.lead(5);
     fixture.flusher.flush_waiting();
     let outcome = fixture.partition.committed(&appended, soon()).await;
@@ -506,7 +506,7 @@ async fn scenario_28_a_flipped_bit_is_found_on_read_and_never_served() {
     let corrupted = after.read(1).expect("planned");
     let loaded = after.partition.load(corrupted.records).await;
     assert!(matches!(loaded, Err(Error::Corrupt(_))), "{loaded:?}");
-    // The damage is one batch's: others are served, and writes go on.
+    // The corruption is one batch's: others are served, and writes go on.
     let third = after.read(2).expect("planned");
     assert!(!after.partition.load(third.records).await.expect("loads").is_empty());
     after.append(Acks::All, &["d"]).expect("appended");
@@ -697,8 +697,9 @@ fn a_close_waits_for_the_flush_under_way_and_fails_with_it() {
     });
 }
 
-/// A power cut in the middle of the cut would leave less than the checkpoint promises, as a loss does; the
-/// replica would then be taken out of those that may be elected (seed 49596354330631 of `replicas`).
+/// A power cut during the truncation would leave less than the checkpoint promises, as a loss
+/// does; the replica would then be taken out of those that may be elected (seed 49596354330631 of
+/// `replicas`).
 #[test]
 fn before_a_log_is_cut_the_checkpoint_promises_less() {
     let fixture = Fixture::led();

@@ -154,7 +154,7 @@ impl TieredLog<'_> {
         self.0.tiers.reader().ok()?.read_snapshot(self.at(pointer), prefix, offsets).await
     }
 
-    /// Reads from the tier that has the offset. While remote records are on their way, the answer
+    /// Reads from the tier that has the offset. While remote records are on their way, the response
     /// is empty and comes with their download.
     pub(super) fn read_tiers(
         self,
@@ -272,7 +272,7 @@ impl TieredLog<'_> {
     pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
         if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {
-            // For the leader's task, which repeats the read.
+            // This wakes the leader's task, which repeats the read.
             self.0.watchers.wake_all();
             purlin_base::error!(partition = %self.0.name, %offset, %error, "cannot read from the bucket");
         }

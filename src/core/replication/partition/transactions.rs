@@ -1,7 +1,7 @@
 //! Transactional appends and markers.
 //!
-//! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken before
-//! that, and checked with the append, detects a marker that landed in between.
+//! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken
+//! before that, and checked with the append, detects a marker that landed in between.
 
 use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, Past, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
@@ -52,7 +52,8 @@ pub struct TxnGuard {
 }
 
 impl TxnGuard {
-    /// Whether the transaction was open in the partition, so that the coordinator need not be asked.
+    /// Whether the transaction was open in the partition, so that the coordinator need not be
+    /// asked.
     pub fn is_open(&self) -> bool {
         self.is_open
     }
@@ -107,7 +108,7 @@ impl Partition {
         connection: &Connection,
         repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
-        // The epoch and the sequence place such a batch. Offset commits have no sequence.
+        // The epoch and the sequence already order such a batch. Offset commits have no sequence.
         if guard.is_version_2 && guard.sequence.is_some() {
             return Ok(());
         }

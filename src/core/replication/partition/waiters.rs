@@ -55,7 +55,7 @@ pub(super) struct Waiter(Mutex<Rows>);
 #[derive(Debug, Default)]
 struct Rows {
     outcomes: Outcomes,
-    /// How many have none.
+    /// The number of rows that have no outcome yet.
     pending: usize,
     task: Option<Waker>,
 }
@@ -68,7 +68,8 @@ impl Waiter {
         rows.outcomes.len() - 1
     }
 
-    /// Called once for each row.
+    /// Sets a row's outcome, and wakes the request after the last. It must be called once for each
+    /// row.
     pub(super) fn finish(&self, row: usize, outcome: Outcome) {
         let mut rows = self.0.lock();
         rows.outcomes[row] = Some(outcome);
@@ -99,7 +100,7 @@ impl Waiter {
     }
 }
 
-/// An empty queue with fewer places is not worth freeing.
+/// An empty queue with less capacity than this is not worth freeing.
 const WAITER_SLOTS_KEPT: usize = 8;
 
 /// The writes that wait for one partition, in the order of the high watermarks that they need.
@@ -117,7 +118,8 @@ impl Waiters {
     /// Finishes the row once the high watermark is `needed`.
     pub(super) fn add(&mut self, needed: Offset, waiter: &Arc<Waiter>, row: usize) {
         if self.0.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
-            // That is what a client may retry without knowing what happened.
+            // A timeout is the error that a client may retry without knowing what became of the
+            // write.
             return waiter.finish(row, Outcome::TimedOut);
         }
         let waiting = Waiting { needed, waiter: Arc::clone(waiter), row };
@@ -167,17 +169,17 @@ impl Drop for Waiters {
     }
 }
 
-/// Fewer places for listeners are not worth freeing.
+/// A list of listeners with less capacity than this is not worth shrinking.
 const LISTENER_SLOTS_KEPT: usize = 64;
 
-/// Under a lock of its own, so that a guard can be dropped anywhere.
+/// A partition's listeners. They have their own lock, so that a guard can be dropped anywhere.
 #[derive(Debug)]
 pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 
 /// Fetches that watch.
 pub(super) type Watchers = Listeners<Arc<Notify>>;
 
-/// Fetch sessions of followers that have this partition, with its place in each.
+/// The followers' fetch sessions that have this partition, with its index in each.
 pub(super) type Sessions = Listeners<(Arc<Ready>, Index)>;
 
 impl<T> Listeners<T> {
@@ -194,7 +196,7 @@ impl<T> Listeners<T> {
     fn remove(&self, id: usize) {
         let mut listeners = self.0.lock();
         listeners.remove(id);
-        // A walk also visits the places that a burst has left vacant.
+        // A walk also visits the slots that a burst has left vacant.
         if listeners.capacity() > LISTENER_SLOTS_KEPT.max(4 * listeners.len()) {
             listeners.shrink_to_fit();
         }
@@ -227,8 +229,8 @@ impl Drop for WatchGuard {
 }
 
 impl Sessions {
-    /// Tells all of them that there is something new: at once, or when something else is. Without an
-    /// `update`, they have to ask the partition what it is.
+    /// Notifies every session of news, which is sent `at_once` or along with other news. Without an
+    /// `update`, the sessions have to read it from the partition.
     pub(super) fn notify(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());
@@ -250,7 +252,7 @@ impl Partition {
     /// Puts the partition into `ready` whenever it has news for followers, until the guard is
     /// dropped.
     pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> WatchGuard {
-        // Bounded by the sessions there are, with one entry each.
+        // The list needs no limit, because sessions are bounded and each has one entry.
         let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");
         let remove = |partition: &Self, id| partition.sessions.remove(id);
         WatchGuard { partition: self.myself.clone(), id, remove }

@@ -23,11 +23,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 /// What becomes of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It stays as it is.
+    /// The batch stays as it is.
     Keep,
-    /// It stays in these bytes: with some of its records, with none, or with a delete horizon.
+    /// These bytes replace the batch: it has fewer records, none, or a delete horizon.
     Change(Vec<u8>),
-    /// Nothing of it stays.
+    /// The batch is removed.
     Drop,
 }
 
@@ -81,26 +81,27 @@ impl Aborted {
 #[derive(Debug)]
 pub(super) struct Filter {
     keys: KeyMap,
-    /// What ends here or later is left alone: its keys are not all in the map.
+    /// Batches that end here or later are left alone, because their keys are not all in the map.
     upto: Offset,
     now: TimestampMs,
     expiry: Expiry,
     delete_retention_ms: i64,
     producers: HashMap<ProducerId, Active>,
     aborted: Aborted,
-    /// Producers of whose transaction records were seen, and no end yet.
+    /// The producers whose transaction has shown records, but no marker yet.
     in_transaction: HashSet<ProducerId>,
     last_epoch: Option<LeaderEpoch>,
     /// Aborted transactions whose markers stay: the transaction index of what is written.
     pub(super) still_aborted: Vec<AbortedTransaction>,
-    /// Records that did not stay.
+    /// The number of records that were removed.
     pub(super) records_removed: u64,
     /// Whether an expired tombstone or marker was among them.
     pub(super) has_expired_any: bool,
     /// The offset after the last expired tombstone among them.
     pub(super) tombstones_removed_below: Offset,
     pub(super) expiring: Expiring,
-    /// Earlier segments are left out. They may hold what a tombstone or marker ends, so its time must not begin.
+    /// Earlier segments are left out. They may hold what a tombstone or marker ends, so its time
+    /// must not begin.
     pub(super) is_partial: bool,
 }
 
@@ -316,8 +317,8 @@ impl Filter {
         pack_records(&header, &moved)
     }
 
-    /// A marker stays as long as records of its transaction do, and then for as long as a tombstone:
-    /// a reader that has seen some of them must see the end, too.
+    /// A marker stays as long as records of its transaction do, and then for as long as a
+    /// tombstone: a reader that has seen some of them must see the end, too.
     fn filter_control(&mut self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let marker = records::marker(header, batch).ok().flatten().map(|(marker, _)| marker.kind);
         let ends = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
@@ -367,9 +368,9 @@ fn dropped() -> FilteredBatch {
 /// Why a batch stays without records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keeping {
-    /// For what it says of its producer.
+    /// The batch holds the state of its producer.
     Producer,
-    /// For its offsets and its epoch.
+    /// The batch preserves its offsets and its leader epoch.
     Placeholder,
 }
 
@@ -396,7 +397,7 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
     };
     match pack_records(&left, &[]) {
         Ok(bytes) => FilteredBatch { fate: Fate::Change(bytes), timestamp },
-        // No codec is named, and nothing is long.
+        // Packing cannot fail without a codec and without records, and keeping the batch is safe.
         Err(_) => FilteredBatch { fate: Fate::Keep, timestamp },
     }
 }

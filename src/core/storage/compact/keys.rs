@@ -86,8 +86,8 @@ impl KeyMap {
         self.newest.get(&self.digest(key)).copied()
     }
 
-    /// Takes as much more as one batch needs: its tombstones would go one day, and what they delete
-    /// must have gone before.
+    /// Lifts the memory bound for one batch whose keys do not fit. Its tombstones will expire one
+    /// day, so the values that they delete must be removed before that.
     pub(super) fn lift_bound(&mut self) {
         self.keys_max = usize::MAX;
     }

@@ -9,13 +9,13 @@
 //! - Only flushed records below the last stable offset are touched, and never the segment that is
 //!   written to. Old segments are replaced oldest first: while a tombstone is there, so may be what
 //!   it deletes, never the other way round.
-//! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A segment
-//!   ends where it ended, if need be with a batch without records: a gap between segments always
-//!   means that something was lost.
+//! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A
+//!   segment ends where it ended, if need be with a batch without records: a gap between segments
+//!   always means that something was lost.
 //! - Corruption never spreads: the round ends with an error, and the segment stays as it is.
 //! - At any moment, a crash leaves each record in an old segment or in a new one.
 //!
-//! Must never: hold the lock while it reads or writes records, or decide when to run.
+//! A round never holds the lock while it reads or writes records. Its caller decides when it runs.
 
 mod filter;
 mod keys;
@@ -91,8 +91,8 @@ pub struct Compacted {
     pub bytes_after: u64,
     /// Records that are gone.
     pub records_removed: u64,
-    /// Segments before.
+    /// The number of segments before the round.
     pub segments_before: usize,
-    /// Segments after.
+    /// The number of segments after the round.
     pub segments_after: usize,
 }

@@ -1,7 +1,7 @@
 //! Hides the empty batches that compaction leaves from consumers.
 //!
-//! Only replicas and copies need them. kafka-go crashes on several in a row, and kafkajs and Sarama before
-//! 1.46 never get past a response that ends with one.
+//! Only replicas and copies need them. kafka-go crashes on several in a row, and kafkajs and Sarama
+//! before 1.46 never get past a response that ends with one.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};

@@ -33,7 +33,7 @@ pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf 
     path.into()
 }
 
-/// A segment on its way.
+/// A compacted segment that is being written.
 pub(super) struct Output<'a> {
     plan: &'a Plan,
     base: Offset,
@@ -103,7 +103,7 @@ impl<'a> Output<'a> {
 && self.plan.shared.usable_bytes().is_none_or(|usable| usable >= source.size)
     }
 
-    /// All of a segment's batches were added.
+    /// Notes that all batches of `source` were added.
     pub(super) fn end_source(&mut self, source: &Source) {
         self.sources.push(source.clone());
     }
@@ -161,7 +161,8 @@ impl<'a> Output<'a> {
         self.unsynced += self.buffer.len() as u64;
         self.buffer.clear();
         if self.unsynced >= COMPACT_SYNC_BYTES {
-            // Little by little: a sync of a whole segment at once would hold up those of others.
+            // The file is synced in steps, because one sync of a whole segment would delay those of
+            // other logs.
             self.file.sync_data().map_err(Error::io(&path))?;
             self.unsynced = 0;
         }

@@ -31,7 +31,7 @@ pub(super) struct Plan {
     pub(super) dir: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) shared: Arc<Shared>,
-    /// From the first segment on.
+    /// The segments to compact, from the log's first on.
     pub(super) sources: Vec<Source>,
     /// Before this offset the log is compacted.
     pub(super) first_dirty: Offset,
@@ -83,8 +83,8 @@ impl Log {
         self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
     }
 
-    /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
-    /// right makes the next round begin at the log start.
+    /// Restores the compacted offset from a checkpoint. It is only a hint: an impossible offset
+    /// makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
         self.compacted.restore(offset, self.segments.end());
     }
@@ -118,8 +118,8 @@ impl Log {
     }
 
     /// Begins another segment if the one that is written to has waited for too long, so that a log
-    /// that nobody writes to any more is compacted, too; or if it has `bytes_max`. After `true`, the
-    /// log needs a flush.
+    /// that nobody writes to any more is compacted, too; or if it has `bytes_max`. After `true`,
+    /// the log needs a flush.
     ///
     /// # Errors
     /// Those of the disk.

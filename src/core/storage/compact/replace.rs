@@ -1,7 +1,7 @@
 //! New segments in the place of old ones, in steps that a crash may end anywhere.
 //!
-//! 1. Without the lock: all files of the new segment are written as `….cleaned` and synced, then the
-//!    mark `BASE.swap` (empty), then the directory is synced.
+//! 1. Without the lock: all files of the new segment are written as `….cleaned` and synced, then
+//!    the mark `BASE.swap` (empty), then the directory is synced.
 //! 2. Under the lock: the new files are renamed over those of the first old segment.
 //! 3. Without the lock: the directory is synced. Under it: the other old segments are renamed to
 //!    `….deleted`. Without it: the directory is synced again. Under it: the mark is removed.
@@ -55,7 +55,8 @@ impl Editor<'_> {
         if moves.has_moved() || !same || !sealed {
             return Err(Error::Moved);
         }
-        // Reads under way would find other bytes than they planned for.
+        // Reads in flight must be invalidated, or they would find other bytes than they planned
+        // for.
         self.begin_move()?;
         let base = finished.base;
         let rename = |kind| {
@@ -63,7 +64,7 @@ impl Editor<'_> {
             let renamed = self.dir.disk.rename(&cleaned_path(self.dir, base, kind), &path);
             renamed.map_err(Error::io(&path))
         };
-        // The batches first: if that fails, all is as it was.
+        // The log file is renamed first, so that a failure here leaves everything as it was.
         rename(FileKind::Log)?;
         let rename_or_remove = |kind, exists| {
             if exists { rename(kind) } else { self.dir.remove(base, kind) }
@@ -89,7 +90,7 @@ impl Editor<'_> {
         // What is cached may be of transactions whose abort is forgotten with their records.
         self.tail.drop_before(end);
         *self.replaced = Some(Replaced { by: base, covered });
-        // Without it aborted records would be taken for committed ones.
+        // Without the transaction index, aborted records would pass for committed ones.
         self.dir.or_fail(aborted)?;
         self.dir.or_fail(gaps)?;
         Ok(self.moves.watch())
@@ -120,7 +121,8 @@ impl Editor<'_> {
     pub(super) fn forget_replaced(&mut self) -> Result<(), Error> {
         match self.replaced.take() {
             Some(replaced) => {
-                // The next flush makes it last; till then a start would look once more.
+                // The next flush makes the removal durable. Until then, a restart only repeats its
+                // check.
                 self.unsynced.note_names();
                 remove(&*self.dir.disk, &mark_path(self.dir, replaced.by))
             }

@@ -19,8 +19,8 @@ use std::io;
 /// Bytes that compaction reads or writes between two looks at its rate and at whether to go on.
 const COMPACT_PACE_BYTES: u64 = 256 * 1024;
 
-/// Asked again and again during the work, with the bytes that were read or written since: may take
-/// its time, so that the disk is left to others, or say no to end the round.
+/// A callback that gets the bytes read or written since its last call. It may sleep to leave the
+/// disk to others, or return `false` to end the round.
 type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// Counts bytes for a [`Pace`].
@@ -30,7 +30,7 @@ struct Meter<'a> {
 }
 
 impl Meter<'_> {
-    /// Hands on what was counted since.
+    /// Reports the bytes that were counted since the last call.
     fn end(&mut self) {
         if self.bytes > 0 {
             // The work is done: it can't be called off any more.
@@ -48,8 +48,9 @@ impl Meter<'_> {
     }
 }
 
-/// Compacts what is dirty of a log, as far as the keys fit into memory. `None` when there is nothing
-/// to do. What was done before an error stays done, and the next round begins where this one did.
+/// Compacts what is dirty of a log, as far as the keys fit into memory. `None` when there is
+/// nothing to do. What was done before an error stays done, and the next round begins where this
+/// one did.
 ///
 /// # Errors
 /// [`Error::Moved`] if the log was truncated, closed or abandoned meanwhile, [`Error::CalledOff`]
@@ -220,7 +221,7 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
         return true;
     }
     let Ok((records, count)) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX) else {
-        // It will stay as it is, and so does all that it overtakes.
+        // The batch will stay as it is, and so will the records that it supersedes.
         return true;
     };
     let whole = RawRecords::new(&records, count).all(|record| record.is_ok());
@@ -251,7 +252,7 @@ fn write_next(
             let filtered =
                 filter.filter_batch(header, batch, output.growth_max(source.size - position));
             output.add(header, batch, filtered)?;
-            // Read, and for the most part written.
+            // The batch counts twice, because it is read and mostly written again.
             meter.count(2 * batch.len())?;
             Ok(true)
         })?;

@@ -1,7 +1,7 @@
 //! `.gapindex`: the base offsets of the batches on either side of a gap from compaction.
 //!
-//! A batch's checksum omits its base offset. Elsewhere its neighbours confirm that, but beside a gap
-//! a flipped bit could move it unnoticed.
+//! A batch's checksum omits its base offset. Elsewhere its neighbours confirm that, but beside a
+//! gap a flipped bit could move it unnoticed.
 //!
 //! ```text
 //! position u32 | base offset i64 | CRC-32C of both, starting from the batch's CRC  u32

@@ -20,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Queueing {
     Wait,
-    /// For a job that holds batches already, and could therefore be waiting for itself.
+    /// The job does not wait, because it already holds batches and could be waiting for itself.
     Never,
 }
 

@@ -58,7 +58,8 @@ impl LogDir {
         self.shared.job_memory.clone()
     }
 
-    /// Charges the tail cache for the rest of a buffer of which [parts](crate::Incoming::part) were appended.
+    /// Charges the tail cache for the rest of a buffer of which [parts](crate::Incoming::part) were
+    /// appended.
     pub fn charge_tail(&self, bytes: usize) {
         self.shared.tails.charge(bytes);
     }

@@ -1,7 +1,8 @@
 //! A data directory: what its logs share, and each log's handle on it.
 //!
-//! The write-ahead log, the write stage, the quarantine and the budgets span all logs. These modules
-//! use each other, because the write-ahead log syncs and replays the files of the logs that write to it.
+//! The write-ahead log, the write stage, the quarantine and the budgets span all logs. These
+//! modules use each other, because the write-ahead log syncs and replays the files of the logs that
+//! write to it.
 
 pub(crate) mod failure;
 pub(crate) mod gap_index;

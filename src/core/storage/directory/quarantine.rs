@@ -88,7 +88,7 @@ pub struct Quarantined {
     pub upto: Offset,
     /// When it was quarantined.
     pub time: TimestampMs,
-    /// Why.
+    /// Why the bytes were quarantined.
     pub reason: Reason,
     /// The file's size.
     pub bytes: u64,
@@ -184,9 +184,9 @@ pub(crate) struct Quarantine {
     data_dir: PathBuf,
     dir: PathBuf,
     pub(crate) bytes_max: u64,
-    /// Held during I/O. True once the directory has been listed.
+    /// This lock is held during I/O. Its value is true once the directory has been listed.
     writer: Mutex<bool>,
-    /// Never held during I/O, so that health can be assessed while the disk hangs.
+    /// This lock is never held during I/O, so that health can be assessed while the disk hangs.
     listing: Mutex<Vec<Quarantined>>,
 }
 

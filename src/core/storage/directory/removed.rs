@@ -2,8 +2,8 @@
 //!
 //! A file system frees a removed file as a whole when it is closed for the last time, and lets no
 //! sync end meanwhile: 1 GB holds up every acknowledgement of the node by a tenth of a second
-//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and truncates it
-//! step by step in the background.
+//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and truncates
+//! it step by step in the background.
 //!
 //! Invariant: a file that is truncated here has no readers left.
 
@@ -32,7 +32,7 @@ impl RemovedFiles {
 
     /// Takes a file that was removed, and that nobody uses any more.
     pub(crate) fn free(&self, file: Arc<dyn DiskFile>) {
-        // What is small, or one too many, is freed here and now, by being closed.
+        // A small file, or one beyond the queue's limit, is freed at once by closing it.
         let is_large = file.len().is_ok_and(|length| length > REMOVED_PIECE_BYTES);
         if is_large && self.0.count() < REMOVED_FILES_WAITING_MAX {
             self.0.add([file]);

@@ -53,7 +53,8 @@ pub(crate) struct SegmentFiles {
     /// Whether a lookup met a hole that the log does not know.
     pub(crate) needs_scrub: AtomicBool,
     pub(crate) bad_blocks: Arc<BadBlocks>,
-    /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
+    /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw
+    /// so.
     was_used: AtomicBool,
     used_ms: AtomicI64,
 }
@@ -182,7 +183,7 @@ impl SegmentFiles {
         }
     }
 
-    /// Whether there is so much to spare on the disk, for what can be done without.
+    /// Whether the disk can spare `bytes` for an optional write.
     pub(crate) fn can_spare(&self, bytes: u64) -> bool {
         self.shared.space.can_spare(bytes)
     }
@@ -261,7 +262,7 @@ impl SegmentFiles {
         self.txn_index_suspect.load(Ordering::Relaxed)
     }
 
-    /// Returns the previous value.
+    /// Sets whether the transaction index failed its check, and returns the previous value.
     pub(crate) fn set_txn_index_suspect(&self, is_suspect: bool) -> bool {
         self.txn_index_suspect.swap(is_suspect, Ordering::Relaxed)
     }
@@ -271,7 +272,7 @@ impl SegmentFiles {
         self.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Closes everything.
+    /// Closes all of the segment's files.
     pub(crate) fn close(&self) {
         self.unpin();
         self.shared.open_files.forget(self.id);

@@ -93,7 +93,7 @@ pub struct Shared {
     pub(crate) pages: PageWindow<Weak<SegmentFiles>>,
     pub(crate) space: Space,
     pub(crate) removed: RemovedFiles,
-    /// For what is read from the disk.
+    /// The buffers for reads from the disk.
     pub(crate) buffers: Arc<Buffers>,
     /// The memory budget of read-ahead.
     pub(crate) ahead_bytes: Arc<Semaphore>,
@@ -255,7 +255,7 @@ impl Shared {
         self.wal.get().map_or(Ok(()), |wal| wal.clear())
     }
 
-    /// Never waits for the disk.
+    /// The write-ahead log's figures for monitoring. This never waits for the disk.
     pub fn wal_stats(&self) -> WalStats {
         self.wal.get().map(|wal| wal.stats()).unwrap_or_default()
     }

@@ -35,7 +35,7 @@ pub(crate) struct Space {
     granted: AtomicI64,
     /// What could be appended when the disk was last asked.
     usable_bytes: AtomicU64,
-    /// No fewer than the bytes that are set aside and unused.
+    /// An upper bound on the bytes that are reserved and unused.
     unused_bytes: AtomicU64,
     /// Whether the last check found too little space, so that a change is logged only once.
     full: AtomicBool,
@@ -89,7 +89,7 @@ impl Space {
         let space = match spawn::in_place(|| self.disk.space(&self.dir)) {
             Ok(space) => space,
             Err(error) => {
-                // The append will meet the trouble itself, if it is real.
+                // If the fault is real, the append itself will report it.
                 purlin_base::warn!(%error, dir = %self.dir.display(), "the free space is unknown");
                 return Ok(());
             }
@@ -144,7 +144,7 @@ impl Space {
     /// Whether there is so much free space that `bytes` can be reserved. The space is then checked
     /// before the next append, because the disk counts them as used.
     pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
-        // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
+        // The margin keeps the unused blocks of many logs from making the disk count as full.
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
         let unused = self.unused_bytes.load(Ordering::Relaxed);

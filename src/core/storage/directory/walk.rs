@@ -84,7 +84,7 @@ pub(crate) struct Hole {
 }
 
 impl Hole {
-    /// For a reader's error message.
+    /// Describes the hole for a reader's error message.
     pub(crate) fn describe(&self) -> String {
         format!("records are corrupt or missing; the next readable offset is {}", self.offsets.end)
     }

@@ -22,7 +22,7 @@ pub(super) struct Batches {
     deep: bool,
     /// Records of the batch before that are still to come.
     records: Option<(BatchHeader, u64, Records)>,
-    /// Something to say before going on.
+    /// An entry to yield before the next batch is read.
     waiting: Option<Entry>,
     ended: bool,
 }

@@ -1,4 +1,4 @@
-//! Tests of the dump: every file kind, whole and damaged.
+//! Tests of the dump: every file kind, whole and corrupt.
 
 use super::*;
 use purlin_base::env::disk::DiskFile;

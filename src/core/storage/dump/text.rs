@@ -29,7 +29,7 @@ fn rows(
         Ok(lines) => lines,
         Err(entry) => return Ok(vec![entry]),
     };
-    // Made, and not written yet.
+    // An empty file was created but not yet written.
     if lines.is_empty() {
         return Ok(Vec::new());
     }

@@ -45,7 +45,8 @@ pub trait FlushTarget: Send + Sync {
         false
     }
 
-    /// As [`Self::finish_flush`] for a durable entry, without waiting. Gives the job back if it would.
+    /// As [`Self::finish_flush`] for a durable entry, without waiting. Gives the job back if it
+    /// would.
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         if self.is_busy() {
             return Some(job);
@@ -76,16 +77,17 @@ enum Step {
     Finish(Target, FlushJob),
 }
 
-/// Each target is in at most one list, so the number of logs bounds them all. Times are those of queueing.
+/// Each target is in at most one list, so the number of logs bounds them all. Times are those of
+/// queueing.
 #[derive(Default)]
 struct Queue {
     phases: FxHashMap<usize, Phase>,
     /// For the collecting thread: requests, and small flushes that another thread has started.
     requested: VecDeque<(RunningInstant, Target)>,
     started: Vec<(Target, FlushJob)>,
-    /// Until when all of `requested` can wait.
+    /// The time until which all of `requested` can wait.
     due: Option<RunningInstant>,
-    /// Whether the collecting thread waits for that.
+    /// Whether the collecting thread is waiting for `due`.
     is_delaying: bool,
     pipelining: Pipelining<RunningInstant>,
     /// The emptied lists of the last round, which take their place in the next.
@@ -123,7 +125,7 @@ impl Queue {
 
 struct Work {
     started: RunningInstant,
-    /// How many may sync segments at once.
+    /// The number of threads that may sync segments at once.
     threads: usize,
     is_threaded: bool,
     queue: Mutex<Queue>,
@@ -171,8 +173,8 @@ fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
 
 impl Flusher {
     /// Starts the threads: so many for syncing segments, and one more for the write-ahead log. With
-    /// none, nothing is flushed until [`Self::flush_waiting`] is called: a simulation or a test then
-    /// decides when a flush happens.
+    /// none, nothing is flushed until [`Self::flush_waiting`] is called: a simulation or a test
+    /// then decides when a flush happens.
     ///
     /// # Errors
     /// When the system refuses a thread.
@@ -197,7 +199,8 @@ impl Flusher {
         Self(Arc::new(Handle(Arc::new(Work::new(0)))))
     }
 
-    /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call counts.
+    /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call
+    /// counts.
     pub fn wake_through(&self, batch_waker: Arc<BatchWaker>) {
         let _ = self.0.0.batch_waker.set(batch_waker);
     }
@@ -225,8 +228,8 @@ impl Flusher {
         times.min().map(|since| since.elapsed()).unwrap_or_default()
     }
 
-    /// Asks for a flush of all that `target` has appended so far. Asking again before it has
-    /// begun costs nothing.
+    /// Requests a flush of all that `target` has appended so far. Repeating the request before the
+    /// flush has begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
         self.schedule(target, 0, false);
     }
@@ -451,8 +454,8 @@ impl Work {
         guarded(|| self.announce(|| wakers.into_iter().for_each(wakeups::wake)));
     }
 
-    /// Also wakes the threads that streams need, and ends the collecting thread's delay if something
-    /// urgent was queued.
+    /// Also wakes the threads that streams need, and ends the collecting thread's delay if
+    /// something urgent was queued.
     fn unlock(&self, mut queue: MutexGuard<'_, Queue>) {
         let is_urgent = queue.is_delaying && queue.due().is_none();
         let wake_ups = queue.streams.take_wake_ups();
@@ -594,7 +597,8 @@ impl Work {
     }
 }
 
-/// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are durable.
+/// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are
+/// durable.
 fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     let entries: Group<_> =
         jobs.iter().filter_map(|(_, job)| Some(&job.small.as_ref()?.entry)).collect();

@@ -1,8 +1,9 @@
 //! When a sync of the write-ahead log waits for a producer's next batches.
 //!
-//! A producer of one partition has several full batches in flight. On a fast device each would get a
-//! sync of its own, which costs more CPU than the batch. So a sync waits for some of them, but only
-//! while further ones keep arriving during the syncs: that shows that the producer is not held up.
+//! A producer of one partition has several full batches in flight. On a fast device each would get
+//! a sync of its own, which costs more CPU than the batch. So a sync waits for some of them, but
+//! only while further ones keep arriving during the syncs: that shows that the producer is not held
+//! up.
 //!
 //! Pure: `T` is an instant.
 

@@ -25,9 +25,9 @@ impl Ages {
         }
     }
 
-    /// An upper bound for the append time of a segment, which the committed offsets `later` follow. A stamp
-    /// after `now` counts from when it was first seen, or it would hold retention up. That age is
-    /// elapsed time, which is right whichever clock is wrong.
+    /// An upper bound for the append time of a segment, which the committed offsets `later` follow.
+    /// A stamp after `now` counts from when it was first seen, or it would hold retention up. That
+    /// age is elapsed time, which is right whichever clock is wrong.
     pub(crate) fn appended(
         &self,
         clock: &dyn Clock,

@@ -1,6 +1,7 @@
 //! How far a log is compacted.
 //!
-//! Invariant: the offset is at most the log's end, and only a finished round makes it more than a hint.
+//! Invariant: the offset is at most the log's end, and only a finished round makes it more than a
+//! hint.
 
 use super::expiring::Expiring;
 use purlin_base::types::{Offset, TimestampMs};
@@ -49,7 +50,8 @@ impl Progress {
         self.tombstones_removed_below = self.tombstones_removed_below.max(tombstones_below);
     }
 
-    /// The offset after the last expired tombstone that compaction has dropped since the log was opened.
+    /// The offset after the last expired tombstone that compaction has dropped since the log was
+    /// opened.
     pub fn tombstones_removed_below(&self) -> Offset {
         self.tombstones_removed_below
     }
@@ -64,7 +66,7 @@ impl Progress {
         self.tombstones_removed_below = self.tombstones_removed_below.min(end);
     }
 
-    /// The log is empty, and starts there.
+    /// Resets the progress for a log that is empty and starts at `offset`.
     pub(crate) fn restart(&mut self, offset: Offset) {
         (self.upto, self.tombstones_removed_below) = (offset, Offset::ZERO);
     }

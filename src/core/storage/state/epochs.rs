@@ -74,12 +74,12 @@ impl Epochs {
         self.unsaved_from
     }
 
-    /// What tells these entries from earlier and later ones.
+    /// A number that changes whenever the entries do.
     pub(crate) fn version(&self) -> u64 {
         self.changes
     }
 
-    /// The file now holds the entries of this version.
+    /// Notes that the file now holds the entries of `version`.
     pub(crate) fn saved(&mut self, version: u64) {
         if version == self.changes {
             self.dirty = false;
@@ -183,7 +183,8 @@ impl Epochs {
             _ if !epoch.is_known() => (LeaderEpoch::NONE, Offset::NONE),
             (Some(last), None) if last.0 == epoch => (epoch, end),
             (_, None) => (LeaderEpoch::NONE, Offset::NONE),
-            // Older than all that is left: the follower goes on where the log starts.
+            // The epoch is older than all that are left, so the follower continues at the log
+            // start.
             (None, Some(next)) => (epoch, next.1),
             (Some(found), Some(next)) => (found.0, next.1),
         }
@@ -205,9 +206,9 @@ impl Epochs {
         }
     }
 
-    /// Forgets what ended before `start`; the epoch that holds it now begins there. So does the first
-    /// that is known, if that is later: compaction leaves a batch of each epoch, so what it took from
-    /// the log's start was of this one.
+    /// Forgets what ended before `start`; the epoch that holds it now begins there. So does the
+    /// first that is known, if that is later: compaction leaves a batch of each epoch, so what it
+    /// took from the log's start was of this one.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let later = self.entries.partition_point(|entry| entry.1 <= start);
         if later > 1 {
@@ -325,7 +326,8 @@ mod tests {
         assert_eq!(entries(&truncated), [(3, 20)]);
     }
 
-    /// `PURLIN_TEST_SEED=3 PURLIN_CUT=183 cargo test --test property log_compaction -- --include-ignored` found offsets without an epoch.
+    /// `PURLIN_TEST_SEED=3 PURLIN_CUT=183 cargo test --test property log_compaction --
+    /// --include-ignored` found offsets without an epoch.
     #[test]
     fn epochs_built_from_what_compaction_left_reach_down_to_the_log_start() {
         let mut built = epochs(&[(3, 20), (4, 30)]);

@@ -11,7 +11,8 @@ const EXPIRY_TIMES_MAX: usize = 256;
 pub(crate) struct Expiring {
     /// For each delete horizon (KIP-534), the offset after the last batch that carries it.
     times: BTreeMap<TimestampMs, Offset>,
-    /// Ascending ranges that cover the kept tombstones: one for each run with the same delete horizon.
+    /// Ascending ranges that cover the kept tombstones: one for each run with the same delete
+    /// horizon.
     tombstones: Vec<(TimestampMs, Range<Offset>)>,
 }
 

@@ -2,13 +2,14 @@
 //!
 //! The window is off unless `purlin.page.cache.bytes` is set.
 //!
-//! Left alone, the system keeps every page of a log until memory is full. A new page then costs more than
-//! writing it does: in a virtual machine, the host has to find it first. So only what was written or read last
-//! stays. What it pushes out is given back, and the next batches get the same memory again.
+//! Left alone, the system keeps every page of a log until memory is full. A new page then costs
+//! more than writing it does: in a virtual machine, the host has to find it first. So only what was
+//! written or read last stays. What it pushes out is given back, and the next batches get the same
+//! memory again.
 //!
 //! Invariants:
-//! - A reader that falls behind finds in memory what it asks for: what is written to a log stays while somebody
-//!   reads from its files, and some time longer, for those who do so now and then.
+//! - A reader that falls behind finds in memory what it asks for: what is written to a log stays
+//!   while somebody reads from its files, and some time longer, for those who do so now and then.
 //! - So does what one reader reads, while others read the same log elsewhere.
 //! - What is remembered is bounded, however small the pieces are.
 
@@ -73,7 +74,7 @@ struct Reads {
 }
 
 impl Readers {
-    /// A reader was behind the tail cache.
+    /// Notes that a reader was behind the tail cache.
     pub(crate) fn note_read(&self) {
         self.cached_bytes_left.store(CACHED_AFTER_READ_BYTES, Ordering::Relaxed);
     }
@@ -95,7 +96,8 @@ impl Readers {
         reads.last = Some(now);
     }
 
-    /// Whether somebody has read since, who may come to a piece that was written, or that another has read.
+    /// Whether somebody has read since, who may come to a piece that was written, or that another
+    /// has read.
     fn want(&self, access: Access, since: u64) -> bool {
         let reads = self.reads.lock();
         let last = match access {

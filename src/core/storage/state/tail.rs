@@ -49,7 +49,8 @@ impl Tail {
         if chunks.front()?.base > from {
             return None;
         }
-        // Most reads want the last few batches, and a binary search would miss the CPU cache each step.
+        // Most reads want the last few batches, and a binary search would miss the CPU cache each
+        // step.
         let newest =
             chunks.iter().rev().take(LINEAR_SEARCH_MAX).position(|chunk| chunk.last < from);
         let at = match newest {
@@ -196,7 +197,7 @@ impl TailBudget {
     /// Drops the batches that were there at the previous call.
     pub(crate) fn age(&self) {
         loop {
-            // One at a time, since every append needs this lock.
+            // The lock is taken for one batch at a time, since every append needs it.
             let mut queue = self.queue.lock();
             let Some(oldest) = (queue.old > 0).then(|| queue.pop()).flatten() else {
                 queue.old = queue.pushed.len();

@@ -22,10 +22,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Partitions that one fetch of a follower names; more are named by the next.
 const REPLICA_PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
-/// Milliseconds before a follower asks again after a refusal, the first time.
+/// Milliseconds that a follower backs off after the first refusal.
 pub(crate) const REPLICA_BACKOFF_MS_MIN: i64 = 10;
-/// Milliseconds before a follower asks again after many refusals (Kafka's
-/// `replica.fetch.backoff.ms`).
+/// The longest back-off after repeated refusals (Kafka's `replica.fetch.backoff.ms`).
 const REPLICA_BACKOFF_MS_MAX: i64 = 1_000;
 /// Milliseconds before a follower whose disk is full tries again.
 const REPLICA_DISK_FULL_RETRY_MS: i64 = 1_000;
@@ -41,11 +40,11 @@ pub(super) type Key = (TopicId, PartitionIndex);
 pub struct Options {
     /// This node.
     pub replica: NodeId,
-    /// Its registration.
+    /// The broker epoch of this node's registration.
     pub broker_epoch: BrokerEpoch,
     /// The leader node.
     pub leader: NodeId,
-    /// Bytes that one answer may have.
+    /// The size limit of one response, in bytes.
     pub bytes_max: u32,
     /// Milliseconds that the leader may wait for news.
     pub wait_ms_max: u32,
@@ -68,26 +67,27 @@ impl Options {
     }
 }
 
-/// A request that was made and is to be answered by [`Core::on_response`] or [`Core::on_failure`].
+/// A request in flight. Its outcome goes to [`Core::on_response`] or [`Core::on_failure`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sent {
-    /// Tells it from others of the same fetcher.
+    /// Identifies the request among those of the same fetcher.
     pub id: u64,
     /// What to send.
     pub request: FetchRequest,
 }
 
-/// How a partition stands with the leader's session.
+/// One partition's state in the fetch session with the leader.
 #[derive(Debug)]
 struct Slot {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
-    /// What the session was told, if the partition is in it.
+    /// The position that was last sent, if the partition is in the session.
     requested: Option<FetchPartition>,
-    /// The request that named it last. What an older one brings is about another position.
+    /// The request that last named the partition. Responses to older ones are about another
+    /// position.
     requested_in: u64,
     flow: Flow,
-    /// Not to be asked for before this moment.
+    /// The partition is not fetched before this time.
     rest_until_ms: i64,
     backoff_ms: i64,
     /// Whether the leader has committed more than is here.
@@ -112,7 +112,7 @@ pub struct Core {
     session_epoch: i32,
     /// Requests under way, by their ids, with the number of the session each belongs to.
     open: BTreeMap<u64, u64>,
-    /// Counts the sessions, so that answers of an older one are told from those of this.
+    /// Counts the sessions, so that a response from an older session is recognised.
     generation: u64,
     next_id: u64,
     rest_until_ms: i64,
@@ -122,8 +122,9 @@ pub struct Core {
 }
 
 impl Core {
-    /// A fetcher without partitions. It briefly delays the fetch after a small response, so that the
-    /// fetch can carry the flush report. Call [`Self::next_request`] before [`Self::flush_report`].
+    /// A fetcher without partitions. It briefly delays the fetch after a small response, so that
+    /// the fetch can carry the flush report. Call [`Self::next_request`] before
+    /// [`Self::flush_report`].
     #[must_use]
     pub fn new(options: Options) -> Self {
         Self {
@@ -144,8 +145,9 @@ impl Core {
         }
     }
 
-    /// Copies a partition from now on, in `leader_epoch`. Again with a newer epoch: begins anew.
-    /// Again with the same: the ISR has changed, and with it what may be asked for.
+    /// Fetches a partition from now on, in `leader_epoch`. A repeated call with a newer epoch
+    /// starts over. One with the same epoch means that the ISR has changed, which may change the
+    /// fetch position.
     pub fn add(&mut self, partition: Arc<Partition>, leader_epoch: LeaderEpoch) {
         let key = key_of(&partition);
         // New metadata may end the cause of a back-off, such as this node being fenced.
@@ -159,7 +161,8 @@ impl Core {
                 slot.rest_until_ms = i64::MIN;
                 self.changed.insert(key);
             }
-            // Damaged, and only now the leader can do without this replica: it is told.
+            // Once the leader can spare a corrupt replica, its position drops and must be sent
+            // again.
             let falls_back = |requested: &FetchPartition| {
                 partition.fetch_position().is_some_and(|position| position.end < requested.end)
             };
@@ -192,7 +195,7 @@ impl Core {
         self.changed.insert(key);
     }
 
-    /// Stops copying a partition. An answer that is under way changes nothing any more.
+    /// Stops copying a partition. A response that is under way changes nothing any more.
     pub fn remove(&mut self, topic_id: TopicId, partition: PartitionIndex) {
         let key = (topic_id, partition);
         if let Some(slot) = self.slots.remove(&key)
@@ -210,13 +213,13 @@ impl Core {
         self.slots.len()
     }
 
-    /// Whether there is none.
+    /// Whether this fetcher has no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// The registration changed: everything that was said with the old one is void.
+    /// Adopts a new broker epoch, which voids everything that was sent with the old one.
     pub fn set_broker_epoch(&mut self, broker_epoch: BrokerEpoch) {
         if self.options.broker_epoch != broker_epoch {
             self.options.broker_epoch = broker_epoch;
@@ -232,7 +235,8 @@ impl Core {
 
     /// The partitions that are behind, and have just waited for the throttle.
     pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = Key> {
-        // A partition that waits is looked at again within one check; the rest is slack for a fetch.
+        // A partition that waits is looked at again within one check; the rest is slack for a
+        // fetch.
         let since_ms = Some(now_ms - 3 * THROTTLE_CHECK_MS);
         let slots = self.slots.iter();
         slots
@@ -240,8 +244,8 @@ impl Core {
             .map(|(key, _)| *key)
     }
 
-    /// The next request to send, if it is time for one: when the pipeline has room, or when there is
-    /// something that the requests under way do not know.
+    /// The next request, if one is due: the pipeline has capacity, or there is news that the
+    /// requests in flight do not carry.
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
         if !self.changed.is_empty() {
             self.pairing.hurry();
@@ -250,7 +254,7 @@ impl Core {
         if now_ms < self.rest_until_ms {
             return None;
         }
-        // Over: from here on only what partitions wait for is worth waking up for.
+        // The back-off is over, so only the partitions' own deadlines need a wake-up now.
         self.rest_until_ms = 0;
         self.wake_rested(now_ms);
         let (has_capacity, may_report) = self.permissions();
@@ -288,7 +292,7 @@ impl Core {
     }
 
     /// When [`Self::next_request`] may have something although nothing else happens; `None` when
-    /// only an answer or a new partition brings something.
+    /// only a response or a new partition brings something.
     #[must_use]
     pub fn wakes_at_ms(&self) -> Option<i64> {
         if let Some(until_ms) = self.pairing.pending() {
@@ -300,7 +304,7 @@ impl Core {
         self.resting.first().map(|(at_ms, _)| *at_ms)
     }
 
-    /// Takes the answer to a request.
+    /// Applies the response to request `id`.
     pub fn on_response(&mut self, now_ms: i64, id: u64, response: FetchResponse) {
         let Some(generation) = self.open.remove(&id) else { return };
         if generation != self.generation {
@@ -309,7 +313,7 @@ impl Core {
         if let Some(error) = response.error {
             purlin_base::debug!(leader = %self.options.leader, %error, "a fetch was refused");
             self.begin_anew();
-            // A session that is gone is begun again at once, but not in circles.
+            // A lost session is restarted at once, but repeated losses must not cause a busy loop.
             let gone = matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
             if !gone || self.backoff_ms > 0 {
                 self.rest(now_ms);
@@ -345,7 +349,7 @@ impl Core {
         }
     }
 
-    /// A request was not answered: whether the leader saw it is unknown.
+    /// Handles a request that got no response. The leader may or may not have seen it.
     pub fn on_failure(&mut self, now_ms: i64, id: u64) {
         if self.open.remove(&id) == Some(self.generation) {
             self.begin_anew();
@@ -353,7 +357,7 @@ impl Core {
         }
     }
 
-    /// A partition has more on its disk: to be told with the next [`Self::flush_report`].
+    /// Notes that a partition has flushed more, for the next [`Self::flush_report`].
     pub fn flushed(&mut self, topic_id: TopicId, partition: PartitionIndex, report: FlushReport) {
         let key = (topic_id, partition);
         self.pairing.flushed(key, report.flushed);
@@ -372,7 +376,7 @@ impl Core {
     }
 
     /// What was flushed since the last report, to be sent at once; at most one entry a partition.
-    /// Its answer, or that there was none, goes to [`Self::on_report`].
+    /// Its response, or that there was none, goes to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
         // Within a session, some group may always be pending.
         let is_delayed = !self.has_session() && self.pairing.pending().is_some();
@@ -391,8 +395,8 @@ impl Core {
         })
     }
 
-    /// Takes the answer to a report; nothing when there was none. What the leader did not take is
-    /// said again with the next fetch: else its high watermark would wait for the next record.
+    /// Handles the response to a report, or its absence. The next fetch repeats what the leader did
+    /// not accept, or the high watermark would wait for the next record.
     pub fn on_report(&mut self, report: &Report, response: Option<&ReportResponse>) {
         let all = || report.partitions.iter().map(|p| (p.topic_id, p.partition)).collect();
         let again: Vec<Key> = match response {
@@ -412,7 +416,8 @@ impl Core {
         self.session_id != 0
     }
 
-    /// Whether a request may go now: just to wait for records, and to name partitions.
+    /// Whether a request may be sent now: first only to wait for records, second to name
+    /// partitions.
     fn permissions(&self) -> (bool, bool) {
         let open = self.open.len();
         // Only a session that the leader has confirmed takes a second request.
@@ -463,7 +468,8 @@ impl Core {
         }
     }
 
-    /// Where the changed partitions stand; those that cannot be asked for leave the session.
+    /// The fetch positions of the changed partitions. Those that cannot be fetched leave the
+    /// session.
     fn name_changed(&mut self, now_ms: i64) -> Vec<FetchPartition> {
         let mut named =
             Vec::with_capacity(self.changed.len().min(REPLICA_PARTITIONS_PER_REQUEST_MAX));
@@ -504,7 +510,8 @@ impl Core {
                     }
                     named.push(position);
                 }
-                // Not a follower in this epoch (yet), or stopped: the metadata will tell.
+                // The replica is stopped, or does not follow in this epoch yet. New metadata
+                // settles that.
                 None => self.let_rest_longer(key, now_ms),
             }
         }
@@ -534,12 +541,12 @@ impl Core {
         self.options.wait_ms_max.min(next)
     }
 
-    /// Takes what the leader says about one partition, in its answer to the request `id`.
+    /// Takes what the leader says about one partition, in its response to the request `id`.
     ///
-    /// Several requests may be open, and an answer that had to wait for the disk comes late. It does
-    /// not say which position it is about; taken for a later one, it would cut what was copied in
-    /// between. Naming a partition makes the leader forget what it answered before, so nothing is
-    /// missed by leaving such an answer alone.
+    /// Several requests may be open, and a response that had to wait for the disk comes late. It
+    /// does not say which position it is about; taken for a later one, it would truncate what was
+    /// copied in between. Naming a partition makes the leader forget its earlier responses, so
+    /// nothing is missed by leaving such a response alone.
     ///
     /// Returns the offset whose flush the next fetch should wait for, if the response `is_small`.
     fn take(
@@ -630,7 +637,7 @@ impl Core {
             Ok(Took::Truncated) => {
                 self.changed.insert(key);
             }
-            // The log was changed by somebody else, or its damage is yet to be cut.
+            // Something else has changed the log, or its corruption is yet to be truncated.
             Ok(Took::Stale) => self.let_rest_longer(key, now_ms),
             Err(FollowError::DiskFull(reason)) => {
                 purlin_base::warn!(
@@ -647,7 +654,7 @@ impl Core {
                 );
                 self.let_rest_longer(key, now_ms);
             }
-            // Told to the node by the partition itself.
+            // The partition reports its own failure to the node.
             Err(FollowError::Stopped(_)) => self.remove(key.0, key.1),
         }
         None
@@ -655,7 +662,8 @@ impl Core {
 }
 
 impl Slot {
-    /// Also whether the log is confirmed and intact.
+    /// The position to fetch from, and whether the log is confirmed and intact. `None` unless the
+    /// replica follows in this slot's leader epoch.
     fn position(&self, (topic_id, partition): Key) -> Option<(FetchPartition, bool)> {
         let FollowerStatus { position, is_sound, .. } = self.partition.follower_status()?;
         let named = FetchPartition {

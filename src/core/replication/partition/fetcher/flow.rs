@@ -1,7 +1,8 @@
 //! Which responses a follower takes for one partition of a session.
 //!
-//! A response does not say which position it is about, and compaction allows gaps. So records that were
-//! sent ahead count only if they begin exactly at the log end. Anything else is asked for again.
+//! A response does not say which position it is about, and compaction allows gaps. So records that
+//! were sent ahead count only if they begin exactly at the log end. Anything else is asked for
+//! again.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::Offset;

@@ -29,11 +29,11 @@ use tokio::time::Instant;
 pub struct ManagerOptions {
     /// This node.
     pub node: NodeId,
-    /// Its registration.
+    /// The broker epoch of this node's registration.
     pub broker_epoch: BrokerEpoch,
     /// Connections to the other nodes.
     pub pool: Pool,
-    /// Time.
+    /// The clock for back-offs and throttling.
     pub clock: Arc<dyn Clock>,
     /// `follower.replication.throttled.rate`: bytes a second that partitions which are behind may
     /// be copied with, all together.
@@ -54,7 +54,7 @@ pub struct Manager {
 #[derive(Debug)]
 struct Inner {
     broker_epoch: BrokerEpoch,
-    /// By leader node. A fetcher without partitions rests; there are no more than nodes.
+    /// The fetchers, by leader node. Idle ones are kept, since there is at most one for each node.
     workers: BTreeMap<NodeId, Arc<Worker>>,
     assigned: BTreeMap<(TopicId, PartitionIndex), NodeId>,
     stopped: bool,
@@ -67,8 +67,8 @@ struct Worker {
     pool: Pool,
     clock: Arc<dyn Clock>,
     state: Mutex<WorkerState>,
-    /// What was flushed since the last report. Under a lock of its own, so that the flusher never
-    /// waits for an answer that is being worked on. One entry a partition.
+    /// What each partition has flushed since the last report. It has its own lock, so that the
+    /// flusher never waits while a response is being applied.
     flushed: Mutex<FxHashMap<(TopicId, PartitionIndex), FlushReport>>,
     contact: Arc<Contact>,
     wake: Notify,
@@ -83,8 +83,8 @@ struct WorkerState {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // After a panic inside a fetcher its session may be half told: the leader refuses what does
-    // not fit, and the session begins anew.
+    // A panic in a fetcher may leave its session half updated. That is safe, because the leader
+    // refuses a request that does not fit, and the session then restarts.
     spawn::lock_in_place(mutex).unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -159,7 +159,7 @@ impl Manager {
         }
     }
 
-    /// This node registered anew.
+    /// Gives all fetchers the broker epoch of this node's new registration.
     pub fn set_broker_epoch(&self, broker_epoch: BrokerEpoch) {
         let mut inner = lock(&self.inner);
         inner.broker_epoch = broker_epoch;
@@ -169,14 +169,14 @@ impl Manager {
         }
     }
 
-    /// A node is reached at another address now.
+    /// Changes the address at which `leader` is reached.
     pub fn set_address(&self, leader: NodeId, address: &str) {
         if let Some(worker) = lock(&self.inner).workers.get(&leader) {
             address.clone_into(&mut lock(&worker.state).address);
         }
     }
 
-    /// The throttle's rate changed.
+    /// Changes the rate at which lagging partitions may catch up.
     pub fn set_throttled_rate(&self, bytes_per_second: u64) {
         lock(&self.throttle).set_rate(bytes_per_second, self.clock.monotonic_ms());
     }

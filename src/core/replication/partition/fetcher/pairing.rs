@@ -1,5 +1,5 @@
-//! Delays the fetch after a small response until its records, a commit group, are flushed. The fetch then
-//! carries the flushed offsets, which saves the report call and its response.
+//! Delays the fetch after a small response until its records, a commit group, are flushed. The
+//! fetch then carries the flushed offsets, which saves the report call and its response.
 
 use super::core::Key;
 use crate::limits::REPLICA_PIPELINE_DEPTH;
@@ -7,9 +7,11 @@ use purlin_base::types::Offset;
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
 
-/// Milliseconds that a follower with other news delays its next fetch, so that it can report a flush.
+/// Milliseconds that a follower with other news delays its next fetch, so that it can report a
+/// flush.
 const REPLICA_PAIRING_MS_MAX: i64 = 3;
-/// The same without other news, while none of the response is flushed. Other fetches go on meanwhile.
+/// The longest delay without other news, while none of the response is flushed. Other fetches go on
+/// meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 /// Small commit groups in flight. More would only split the follower's flushes.
 const REPLICA_SMALL_GROUPS_MAX: usize = 2;
@@ -26,7 +28,7 @@ struct Group {
 
 #[derive(Debug, Default)]
 pub(super) struct Pairing {
-    /// One for each fetch that is held back.
+    /// There is one group for each fetch that is held back.
     groups: Vec<Group>,
     /// The empty map of a group that has ended.
     spare: Awaited,
@@ -47,7 +49,7 @@ impl Pairing {
         std::mem::take(&mut self.spare)
     }
 
-    /// Takes a response with this many record bytes.
+    /// Notes a response with this many record bytes.
     pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: Awaited) {
         self.bytes = bytes;
         if !Self::delays(bytes) {
@@ -67,7 +69,7 @@ impl Pairing {
         }
     }
 
-    /// Something has to be told, which must not wait for a slow flush.
+    /// Shortens the delay, because the follower has news that must not wait for a slow flush.
     pub(super) fn hurry(&mut self) {
         self.groups.iter_mut().for_each(|group| group.wait_ms = REPLICA_PAIRING_MS_MAX);
     }

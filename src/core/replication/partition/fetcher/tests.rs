@@ -1,4 +1,4 @@
-//! Scripts of the fetcher core, with answers made up by the test.
+//! Scripts of the fetcher core, with responses made up by the test.
 
 use super::*;
 use crate::limits::REPLICA_FETCH_WAIT_MS;
@@ -145,8 +145,8 @@ fn new_metadata_ends_a_back_off() {
     assert_eq!(named(&core.next_request(now_ms + 500).expect("asks at once")), [0]);
 }
 
-/// An answer that waited for the disk comes after the partition was named anew, by a request whose
-/// answer was quicker. What it says is about the older position: here, where to begin.
+/// A response that waited for the disk comes after the partition was named anew, by a request whose
+/// response was quicker. What it says is about the older position: here, where to begin.
 #[test]
 fn an_answer_that_was_overtaken_changes_nothing() {
     let mut core = core(0);
@@ -226,7 +226,7 @@ fn a_partition_that_is_behind_waits_for_the_throttle() {
     core.add(follower(0), EPOCH);
     core.add(follower(1), EPOCH);
     let first = core.next_request(0).expect("asks");
-    // The leader has committed more than is here, and sent nothing for lack of room.
+    // The leader has committed more than is here, and sent nothing for lack of capacity.
     core.on_response(0, first.id, response_to(&first, vec![(0, nothing(50)), (1, nothing(0))]));
     assert_eq!(core.behind_count(), 1);
     throttle.lock().expect("whole").spend(3_000, 0);

@@ -20,9 +20,8 @@ impl ListedReplicas {
     }
 }
 
-/// Lets so many bytes through a second, over all fetchers of a node, with a second's worth of
-/// burst. What has arrived is taken off after the fact, so the bucket may go below zero and is
-/// waited for.
+/// A token bucket for all fetchers of a node, with a burst of one second. Bytes are charged after
+/// they arrive, so the balance may go negative, and fetches then wait.
 #[derive(Debug, Clone)]
 pub struct Throttle {
     limiter: Limiter<i64>,
@@ -99,7 +98,7 @@ impl Throttle {
         self.limiter.balance(now_ms) >= 1.0 || self.opens_at_ms() <= now_ms
     }
 
-    /// Takes off what has arrived.
+    /// Charges the bytes that have arrived.
     pub fn spend(&mut self, bytes: usize, now_ms: i64) {
         self.limiter.spend(bytes as f64, now_ms);
     }

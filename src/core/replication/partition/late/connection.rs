@@ -42,7 +42,7 @@ impl Connection {
         self.confirmed.store(Moment::now().0, SeqCst);
     }
 
-    /// Notes the verdict on one of its requests.
+    /// Notes why one of the connection's requests was rejected.
     pub fn reject(&self, why: Late) {
         self.is_superseded.fetch_or(why == Late::Superseded, SeqCst);
     }

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};
 
-/// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's lock.
+/// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's
+/// lock.
 pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Whether two batches hold the same records. The broker may have changed the codec and the timestamps
-/// of the stored one. Without `keeps_times`, as in KafkaJS, a retry has new timestamps.
+/// Whether two batches hold the same records. The broker may have changed the codec and the
+/// timestamps of the stored one. Without `keeps_times`, as in KafkaJS, a retry has new timestamps.
 pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool {
     let header = |batch: &[u8]| BatchHeader::parse(batch).ok();
     let Some((own, other)) = header(sent).zip(header(stored)) else { return false };

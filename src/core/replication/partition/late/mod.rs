@@ -1,20 +1,22 @@
 //! Recognises requests that the network has delayed behind later ones of their producer.
 //!
-//! In transaction version 1, one producer epoch spans many transactions, so only its connection tells
-//! a late request from a new one. A client that gives up on a request leaves its connection for good,
-//! and never reads the response. Three rules follow:
+//! In transaction version 1, one producer epoch spans many transactions, so only its connection
+//! tells a late request from a new one. A client that gives up on a request leaves its connection
+//! for good, and never reads the response. Three rules follow:
 //!
 //! - Once the producer has used a newer connection, an older one is [`Late::Superseded`].
-//! - Where this node may have missed the newer connection, a request must be repeated. Until then it
-//!   is [`Late::Unproven`]. So is the first offset commit after an abort.
-//! - If the first write after an abort was late all the same, the producer's own write contradicts it.
-//!   That one is [`Late::Contradicted`], so the transaction cannot commit.
+//! - Where this node may have missed the newer connection, a request must be repeated. Until then
+//!   it is [`Late::Unproven`]. So is the first offset commit after an abort.
+//! - If the first write after an abort was late all the same, the producer's own write contradicts
+//!   it. That one is [`Late::Contradicted`], so the transaction cannot commit.
 //!
-//! In version 2, the epoch fences earlier transactions, and sequences order the batches of one. Offset
-//! commits have no sequence, so the first two rules keep a late copy from undoing a later commit.
+//! In version 2, the epoch fences earlier transactions, and sequences order the batches of one.
+//! Offset commits have no sequence, so the first two rules keep a late copy from undoing a later
+//! commit.
 //!
-//! Each coordinator shard and each partition judges its own requests, so a client may use several
-//! connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are not.
+//! Each coordinator shard and each partition validates its own requests, so a client may use
+//! several connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are
+//! not.
 
 mod connection;
 mod contents;
@@ -62,8 +64,8 @@ impl RetryChallenge {
         Self { before: moment, requested: None }
     }
 
-    /// Ends the doubt if the client is known to be there: `alive` is recent enough, or it has
-    /// gone back to an earlier request. Requests that are pipelined must have rising `position`s.
+    /// Passes the request if its client is known to be alive: `alive` is recent enough, or the
+    /// client has repeated an earlier request. Pipelined requests must have rising `position`s.
     pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
         let is_repeat = self.requested.is_some_and(|(who, upto)| who == opened && position <= upto);
         if alive >= self.before || is_repeat || Mutant::LateRequestsTrusted.is_active() {
@@ -75,7 +77,7 @@ impl RetryChallenge {
     }
 }
 
-/// The newest connection that one producer has used in one place.
+/// The newest connection that one producer has used at one partition or coordinator shard.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Newest(Moment);
 

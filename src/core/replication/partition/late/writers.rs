@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 /// Transactional producers whose connection one partition remembers, at about 100 bytes each.
 pub(crate) const TXN_WRITERS_MAX: usize = 16_384;
-/// Milliseconds for which it remembers them. By default, an abandoned connection is closed sooner.
+/// Milliseconds for which a partition remembers an idle producer. By default, an abandoned
+/// connection is closed sooner.
 pub(crate) const TXN_WRITER_IDLE_MS: i64 = 900_000;
 
 /// A transactional batch, or an offset commit.
@@ -61,8 +62,8 @@ impl Writers {
         Self { since: moment, ..Self::default() }
     }
 
-    /// Judges a write that the coordinator has verified. `differs` compares its contents with those
-    /// of the write that opened the transaction.
+    /// Validates a write that the coordinator has verified. `differs` compares its contents with
+    /// those of the write that opened the transaction.
     pub(in crate::partition) fn check(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
@@ -83,8 +84,8 @@ impl Writers {
             writer.challenge = RetryChallenge::before(aborted);
         }
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
-        // A client reuses the sequence of a batch that it has given up. Offsets have none, and follow
-        // on a newer connection.
+        // A client reuses the sequence of a batch that it has given up. Offsets have none, and
+        // follow on a newer connection.
         if let Past::Open { opening: Some(first) } = past
             && sequence.map_or(is_newer, |own| own == first)
             && !Mutant::LateRequestsTrusted.is_active()
@@ -92,7 +93,8 @@ impl Writers {
         {
             return Err(Late::Contradicted);
         }
-        // The log lets sequences restart after an abort, so it would take a copy of the first batch.
+        // The log lets sequences restart after an abort, so it would take a copy of the first
+        // batch.
         if past == (Past::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
             writer.challenge.before = Moment::NEVER;
         }
@@ -115,7 +117,8 @@ impl Writers {
         self.writer(producer, RetryChallenge::before(self.since), now_ms).aborted = Some(moment);
     }
 
-    /// Notes the abort of a transaction that had added this partition, and whose write never arrived.
+    /// Notes the abort of a transaction that had added this partition, and whose write never
+    /// arrived.
     pub(in crate::partition) fn note_missing_write(
         &mut self,
         producer: (ProducerId, ProducerEpoch),

@@ -1,7 +1,7 @@
 //! Reads the records of a follower's response that are not cached.
 //!
-//! Invariant: memory is reserved for a large batch from before it is read until it is sent, and a response has
-//! at most one. So a leader's memory does not grow with the number of its followers.
+//! Invariant: memory is reserved for a large batch from before it is read until it is sent, and a
+//! response has at most one. So a leader's memory does not grow with the number of its followers.
 
 use super::session::Part;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
@@ -15,7 +15,7 @@ use std::convert::identity;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Batches up to this size are read without paying.
+/// Batches up to this size are read without a memory reservation.
 const FREE_BYTES_MAX: usize = 2 * REPLICA_PARTITION_BYTES_MAX;
 
 /// The rest of the response waits this long at most. The follower then asks for the batch again.

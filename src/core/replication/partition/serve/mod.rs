@@ -4,7 +4,7 @@
 //! [`ReplicaServer::fetch`] waits for news in between.
 //!
 //! Invariants:
-//! - A partition that was answered is not answered again before the follower has named it anew, or
+//! - A partition that got a response gets no other before the follower has named it anew, or
 //!   only with the records that follow. So nothing is sent twice.
 //! - A request that is not the next of its session ends that session: the follower then names
 //!   every partition (KIP-227), and none is silently left out.
@@ -50,13 +50,13 @@ const REPLICA_SESSIONS_MAX: usize = METADATA_BROKERS_MAX;
 /// A partition by its topic's id.
 pub(crate) type Key = (TopicId, PartitionIndex);
 
-/// Answers the followers of this node's partitions.
+/// Serves the followers of this node's partitions.
 #[derive(Debug)]
 pub struct ReplicaServer {
     table: Arc<Table>,
     clock: Arc<dyn Clock>,
     sessions: Mutex<Sessions>,
-    /// Told when a session has taken a request, for those that came too early.
+    /// Wakes the requests that arrived out of order, whenever a session has accepted one.
     moved: Notify,
     cold: ColdReads,
 }
@@ -67,7 +67,7 @@ struct Sessions {
     last_id: i32,
 }
 
-/// A fetch that was begun and not answered yet.
+/// A fetch that has begun and awaits its response.
 #[derive(Debug)]
 pub struct Fetching {
     session: Arc<Mutex<Session>>,
@@ -86,13 +86,13 @@ struct Gathered {
 }
 
 impl Fetching {
-    /// When it is answered at the latest, on the server's monotonic clock.
+    /// The latest time for the response, on the server's monotonic clock.
     #[must_use]
     pub fn deadline_ms(&self) -> i64 {
         self.deadline_ms
     }
 
-    /// When there may be an answer although nothing else happens.
+    /// When there may be a response although nothing else happens.
     #[must_use]
     pub fn wakes_at_ms(&self) -> i64 {
         self.ready.due_at_ms().unwrap_or(i64::MAX).min(self.deadline_ms)
@@ -100,8 +100,8 @@ impl Fetching {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What a panic leaves of a session is still a set of partitions; the follower's next request
-    // that does not fit it ends it.
+    // A poisoned lock is safe to use: the session is still a set of partitions, and the follower's
+    // next request that does not fit ends it.
     spawn::lock_in_place(mutex).unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -151,7 +151,7 @@ impl ReplicaServer {
         held.enqueue(request.session_epoch);
         let ready = Arc::clone(&held.ready);
         drop(held);
-        // Whoever waits in this session has to make room.
+        // The requests that wait in this session may have to give way to this one.
         ready.notify.notify_waiters();
         self.moved.notify_waiters();
         let wait_ms = request.wait_ms_max.min(REPLICA_FETCH_WAIT_MS_MAX);
@@ -202,8 +202,8 @@ impl ReplicaServer {
         Ok(session)
     }
 
-    /// The answer, if there is news, or the time is up, or a later request took the turn. May wait
-    /// for the disk.
+    /// The response, if there is news, or the time is up, or a later request took the turn. May
+    /// wait for the disk.
     pub fn poll(&self, fetching: &Fetching) -> Option<FetchResponse> {
         match self.gather(fetching)? {
             Ok(mut gathered) => {
@@ -237,7 +237,7 @@ impl ReplicaServer {
         Some(Ok(Gathered { session_id, session_epoch, parts }))
     }
 
-    /// Answers a request, once there is news.
+    /// Serves a request, once there is news.
     pub async fn fetch(&self, caller: NodeId, request: FetchRequest) -> FetchResponse {
         if self.is_early(&request) {
             Box::pin(self.wait_for_turn(&request)).await;
@@ -318,7 +318,7 @@ impl ReplicaServer {
             })
     }
 
-    /// Takes a follower's report.
+    /// Applies a follower's report of what it has flushed.
     pub fn report(&self, caller: NodeId, report: &Report) -> ReportResponse {
         if report.replica != caller {
             let error = Some(ReplicaError::NotReplica);
@@ -339,7 +339,8 @@ impl ReplicaServer {
         ReportResponse { error: None, failed }
     }
 
-    /// Answers a peer that repairs its copy: see [`Partition::read_range`](super::Partition::read_range).
+    /// Serves a peer that repairs its copy: see
+    /// [`Partition::read_range`](super::Partition::read_range).
     ///
     /// # Errors
     /// Why this node cannot supply the range.
@@ -386,7 +387,7 @@ impl Sessions {
 }
 
 impl Gathered {
-    /// Puts the answer together, once cold records are read.
+    /// Puts the response together, once cold records are read.
     fn finish(mut self) -> FetchResponse {
         let mut records = Vec::with_capacity(self.parts.len());
         let mut partitions = Vec::with_capacity(self.parts.len());
@@ -402,7 +403,7 @@ impl Gathered {
 }
 
 impl Part {
-    /// Its row of the response. Its bytes move to the end of `raw`.
+    /// Builds the part's row of the response, and moves its bytes to the end of `raw`.
     fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
         let seed = self.seed.as_mut_slice();
         let (high_watermark, log_start, diverging, spared_above, chunks) = match self.outcome {
@@ -419,7 +420,7 @@ impl Part {
             Ok(Supply::Diverging { high_watermark, log_start, epoch, end }) => {
                 (high_watermark, log_start, Some((epoch, end)), None, seed)
             }
-            // An error has no place for the seed.
+            // An error has no field for the seed.
             Err(ReplicaError::OffsetOutOfRange { start, end }) if !seed.is_empty() => {
                 (start, start, Some((LeaderEpoch::NONE, end)), None, seed)
             }

@@ -1,4 +1,5 @@
-//! Tracks which partitions of a fetch session have changed, so that a fetch need not visit the rest.
+//! Tracks which partitions of a fetch session have changed, so that a fetch need not visit the
+//! rest.
 
 use super::Update;
 use crate::limits::REPLICA_PARTITION_BYTES_MAX;
@@ -20,7 +21,7 @@ pub(crate) struct Ready {
     pub(super) notify: Notify,
 }
 
-/// A partition's place in one session. It is given to another once the partition has left.
+/// A partition's index in one session. It is reused once the partition has left.
 pub(crate) type Index = usize;
 
 /// The batches that wait in one session. Further ones are read from their logs.
@@ -31,16 +32,16 @@ pub(super) type Due = (Index, Option<Update>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// In order of their turn.
+    /// The partitions whose news cannot wait, in the order of their turn.
     urgent: VecDeque<Index>,
     /// Whether `urgent` has more than acknowledgements, which need no response.
     has_response: bool,
-    /// Only a watermark moved: worth no answer of its own for a little while. Those that have
-    /// become urgent since are skipped.
+    /// The partitions in which only a watermark has moved, which briefly waits for a response to
+    /// join. Those that have become urgent since are skipped.
     quiet: Vec<Index>,
     quiet_since_ms: Option<i64>,
     by_index: Vec<Entry>,
-    /// Of the batches in `by_index`.
+    /// The total size of the batches in `by_index`.
     update_bytes: usize,
 }
 
@@ -87,7 +88,7 @@ impl Wake for Ready {
 }
 
 impl Ready {
-    /// A partition has news. Only the first that can wait needs the time.
+    /// Queues a partition that has news. The clock is read only for the first news that can wait.
     pub(crate) fn push(
         self: &Arc<Self>,
         index: Index,

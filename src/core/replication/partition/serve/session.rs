@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Parts that a response makes room for at once.
+/// The most parts for which a response allocates capacity in advance.
 const PARTS_AHEAD_MAX: usize = 256;
 
 /// One partition of a session.
@@ -29,14 +29,14 @@ const PARTS_AHEAD_MAX: usize = 256;
 struct Held {
     requested: FetchPartition,
     partition: Arc<Partition>,
-    /// High watermark and log start that the follower was told.
+    /// The high watermark and log start that were last sent to the follower.
     reported: (Offset, Offset),
-    /// Whether what it asked has been looked at.
+    /// Whether the partition has seen the requested position.
     counted: bool,
-    /// Whether it was answered: it has to be named anew before there is more.
+    /// Whether a response was sent. The follower must then name the partition again to get more.
     responded: bool,
-    /// Where the next records begin, once the follower has acknowledged it. From then on, the follower
-    /// takes only records that continue its log, so they can be sent ahead.
+    /// Where the next records begin, once the follower has acknowledged it. From then on, the
+    /// follower takes only records that continue its log, so they can be sent ahead.
     cursor: Option<Offset>,
     /// Whether the leader counted on the follower, when the partition was last asked.
     is_needed: bool,
@@ -71,7 +71,8 @@ impl Held {
         FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch }
     }
 
-    /// The short path: what the partition would supply, if `update` continues what was sent and fits.
+    /// The short path: what the partition would supply, if `update` continues what was sent and
+    /// fits.
     fn supply(&self, update: Update, bytes_max: usize) -> Option<Supply> {
         let cursor =
             self.steady_cursor().filter(|_| update.epoch == self.requested.leader_epoch)?;
@@ -123,20 +124,21 @@ pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     /// The number that the next request must have.
     pub(super) next_epoch: i32,
-    /// The epochs of the requests that wait. The first gets the news; one that is not here has to end.
+    /// The epochs of the requests that wait. The first gets the news; one that is not here has to
+    /// end.
     waiting: VecDeque<i32>,
     pub(super) closed: bool,
     pub(super) used_ms: i64,
     pub(super) ready: Arc<Ready>,
     partitions: Slab<Held>,
-    /// Of `partitions`. Only the rows of a request are looked up here.
+    /// The keys' indexes in `partitions`. Only the rows of a request are looked up here.
     indexes: FxHashMap<Key, Index>,
-    /// Empty between rounds, which reuse its memory.
+    /// This list is empty between rounds, which reuse its memory.
     due: Vec<Due>,
-    /// What was named and refused.
+    /// The partitions that the follower named and that were refused.
     missing: Vec<Part>,
     turns: usize,
-    /// Of the last response that had records.
+    /// The size of the last response that had records.
     sent_bytes: usize,
 }
 
@@ -201,7 +203,8 @@ impl Session {
         }
     }
 
-    /// Takes what the follower says of one partition, in a request that `is_first` of its session or not.
+    /// Takes what the follower says of one partition, in a request that `is_first` of its session
+    /// or not.
     pub(super) fn name(
         &mut self,
         requested: FetchPartition,
@@ -410,12 +413,12 @@ impl Supplied {
 
 enum Look {
     Nothing,
-    /// There is something, and no room for it in this answer.
+    /// The partition has something to send, but this response has no capacity left for it.
     Later,
     Part(Part),
 }
 
-/// Bytes that an answer may still take.
+/// The bytes that a response may still take.
 struct ReplicaFetchBudget {
     all: usize,
     behind: usize,
@@ -429,8 +432,9 @@ impl ReplicaFetchBudget {
         Self { all, behind, live_taken: false, behind_taken: false }
     }
 
-    /// Whether one batch may go in whatever its size. One of each kind, or a large batch that has
-    /// to be caught up with would wait for ever while others are written to.
+    /// Whether the next batch may exceed the budget. Live and lagging partitions each get one such
+    /// batch, or a large one that a follower lags behind would starve while other partitions are
+    /// written to.
     fn takes_any(&self, is_behind: bool) -> bool {
         if is_behind { !self.behind_taken } else { !self.live_taken }
     }

@@ -1,4 +1,5 @@
-//! What a partition that is in sync tells the sessions of its followers, so that they need not ask it.
+//! What a partition that is in sync tells the sessions of its followers, so that they need not ask
+//! it.
 
 use crate::replica::State;
 use bytes::Bytes;
@@ -28,7 +29,8 @@ impl Update {
         Self { epoch, high_watermark, log_start: leader.log().start, batch }
     }
 
-    /// Both as one, in whatever order they were made. Several batches are better read from the log.
+    /// Merges two updates, in whatever order they were made. Several batches are better read from
+    /// the log.
     pub(super) fn merged(self, other: &Self) -> Option<Self> {
         let fits = self.epoch == other.epoch && (self.batch.is_none() || other.batch.is_none());
         fits.then(|| Self {

@@ -105,8 +105,8 @@ pub(super) fn stamped(base: i64, epoch: i32) -> Bytes {
 }
 
 /// A follower copies gaps and batches without records as they are, and serves readers past them,
-/// from memory as from the disk. At the end of the log such a batch is all there is to send: it takes
-/// readers to the end.
+/// from memory as from the disk. At the end of the log such a batch is all there is to send: it
+/// takes readers to the end.
 #[tokio::test]
 async fn followers_copy_gaps_and_lead_readers_past_them() {
     let fixture = Fixture::idle();
@@ -126,8 +126,8 @@ async fn followers_copy_gaps_and_lead_readers_past_them() {
     assert_eq!((epochs(3), epochs(4), epochs(5)), ((3, 30), (3, 30), (5, 40)));
 }
 
-/// A replica that is cut below what it has compacted cannot know which records it lacks: those that
-/// were overtaken by what is cut away now. It copies everything anew.
+/// A replica that is truncated below what it has compacted cannot know which records it lacks:
+/// those that the truncated records superseded. It copies everything anew.
 #[test]
 fn a_cut_below_what_was_compacted_begins_anew() {
     let fixture = Fixture::led();

@@ -30,7 +30,7 @@ impl Fixture {
         self.partition.assign(ME, assignment(ME, epoch, &[ME, PEER], isr));
     }
 
-    /// Offers the next batch until it is taken or the log is cut, and returns the log end.
+    /// Offers the next batch until it is taken or the log is truncated, and returns the log end.
     fn offer(&self, epoch: i32) -> i64 {
         let before = self.offsets().log_end;
         for _ in 0..2 {
@@ -292,7 +292,8 @@ async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
     assert!(fixture.has_tombstone().await);
 }
 
-/// The disk after a crash, with a batch in each of `epochs` and no checkpoint. The second is corrupt.
+/// The disk after a crash, with a batch in each of `epochs` and no checkpoint. The second is
+/// corrupt.
 fn with_second_batch_corrupt(epochs: [i32; 3]) -> MemoryDisk {
     let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
     fixture.follow(2, 6);

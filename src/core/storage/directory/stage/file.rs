@@ -16,7 +16,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The same through the page cache, so that the kernel's copy finds them in the processor's cache.
+/// The size limit of one write through the page cache. It is small, so that the kernel's copy finds
+/// the bytes in the processor's cache.
 const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
 /// From this mean size on, the kernel gathers the batches of a write faster than a copy does.
 const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
@@ -29,9 +30,9 @@ pub(crate) struct StagedFile {
     file: Arc<dyn DiskFile>,
     /// `None` for a log that never queues.
     stage: Option<Arc<Stage>>,
-    /// Held while the queue is written. Taken before `queue`.
+    /// This lock is held while the queue is written, and is taken before `queue`.
     writing: std::sync::Mutex<()>,
-    /// Never held during I/O.
+    /// This lock is never held during I/O.
     queue: Mutex<Queue>,
 }
 
@@ -63,9 +64,9 @@ impl Queue {
 /// How a batch is queued.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Push {
-    /// It should end up in the page cache.
+    /// Whether the batch should end up in the page cache.
     pub(crate) is_cached: bool,
-    /// It needs no reservation.
+    /// Whether the batch may be queued without a reservation of disk space.
     pub(crate) is_deferred: bool,
 }
 
@@ -317,7 +318,7 @@ impl DiskFile for StagedFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        // The queue first: its bytes are in the file before they leave it.
+        // The queue is read first, because its bytes are in the file before they leave it.
         let queued = Some(self.queue.lock().bytes.clone()).filter(|bytes| !bytes.is_empty());
         Ok(self.file.len()?.max(queued.map_or(0, |bytes| bytes.end)))
     }

@@ -1,13 +1,13 @@
 //! The write stage: batches that have an offset, and are not in their segment file yet.
 //!
 //! An append only queues its batch. A small flush makes it durable in the write-ahead log, and it
-//! reaches the segment later, along with its neighbours. A large flush writes it once, and on a follower
-//! past the page cache.
+//! reaches the segment later, along with its neighbours. A large flush writes it once, and on a
+//! follower past the page cache.
 //!
 //! Invariants:
-//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The exception
-//!   is a few bytes for a file without a descriptor, while space is ample. They wait for the next
-//!   checkpoint, so that a small append opens and closes no file.
+//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The
+//!   exception is a few bytes for a file without a descriptor, while space is ample. They wait for
+//!   the next checkpoint, so that a small append opens and closes no file.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
 //! - No response precedes the write to the kernel. A batch that is acknowledged without a flush is
 //!   not queued.
@@ -39,7 +39,7 @@ pub(crate) struct Stage {
     bytes: AtomicU64,
     bytes_max: u64,
     is_threaded: bool,
-    /// For a leader's appends, and for a follower's.
+    /// Whether direct writes are allowed, for a leader's appends and for a follower's.
     allows_direct: [AtomicBool; 2],
     buffers: Arc<Buffers>,
     backlog: Mutex<Backlog>,
@@ -48,7 +48,7 @@ pub(crate) struct Stage {
 
 #[derive(Debug, Default)]
 struct Backlog {
-    /// Each file at most once.
+    /// The files that wait for the writer, each listed at most once.
     files: Vec<Weak<StagedFile>>,
     has_writer: bool,
 }
@@ -94,7 +94,8 @@ impl Stage {
             return false;
         };
         if !self.is_filling(before) && self.is_filling(before + bytes) {
-            // Under the lock, so that the writer is either waiting or yet to look.
+            // The lock ensures that the writer is either waiting or yet to look, so no wake-up is
+            // lost.
             let _backlog = self.backlog.lock();
             self.filling.notify_one();
         }

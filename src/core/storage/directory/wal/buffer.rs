@@ -19,7 +19,7 @@ impl Buffer {
         self.memory.len() - self.skipped
     }
 
-    /// For appending only.
+    /// The underlying vector. The caller may only append to it.
     pub(super) fn end(&mut self) -> &mut Vec<u8> {
         &mut self.memory
     }

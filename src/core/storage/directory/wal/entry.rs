@@ -60,7 +60,7 @@ pub(crate) struct EntryLocation {
 }
 
 impl EntryLocation {
-    /// For an entry without batches.
+    /// The location of an entry without batches.
     pub(super) const NONE: Self = Self {
         from: Offset::NONE,
         upto: Offset::NONE,

@@ -20,7 +20,8 @@ pub(crate) struct Member {
     /// The log's directory.
     pub(super) name: String,
     pub(super) topic_id: TopicId,
-    /// Held during a sync. Linux reports a write error to only one of two concurrent syncs.
+    /// This lock is held during a sync, because Linux reports a write error to only one of two
+    /// concurrent syncs.
     syncs: Mutex<()>,
     failure: OnceLock<(io::ErrorKind, String)>,
     state: Mutex<State>,
@@ -111,7 +112,8 @@ impl Member {
         self.state.lock().generation
     }
 
-    /// The log is gone. Its entries stay, and its segment is still synced in the background.
+    /// Notes that the log is gone. Its entries stay, and its segment is still synced in the
+    /// background.
     pub(crate) fn leave(&self) {
         self.state.lock().generation = None;
     }
@@ -132,8 +134,9 @@ impl Member {
         self.sync_with(&[], None)
     }
 
-    /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once the
-    /// whole row has written its bytes, so that one commit of the file system's journal serves all.
+    /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once
+    /// the whole row has written its bytes, so that one commit of the file system's journal serves
+    /// all.
     pub(crate) fn sync_with(
         &self,
         files: &[Arc<dyn DiskFile>],

@@ -49,7 +49,8 @@ use std::sync::{Arc, Weak};
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes appended to a segment before its recovery checkpoint is written again.
 const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
-/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of it.
+/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of
+/// it.
 const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
 /// The write-ahead log's directory in the data directory.
@@ -63,9 +64,9 @@ pub struct WalBounds {
     pub(crate) files_max: usize,
     pub(crate) reclaim_files: usize,
     pub(crate) block_bytes: u64,
-    /// See [`limits::RESUME_INTERVAL_BYTES`].
+    /// See [`RESUME_INTERVAL_BYTES`].
     pub(crate) resume_interval_bytes: u64,
-    /// See [`limits::STAGE_BYTES_MAX`].
+    /// See [`STAGE_BYTES_MAX`].
     pub(crate) stage_bytes_max: u64,
     /// Without threads, background work runs on the caller's, and so is deterministic.
     pub(crate) is_threaded: bool,
@@ -91,7 +92,7 @@ impl WalBounds {
         Self { stage_bytes_max: budget.share(Pool::WRITE_STAGE) as u64, ..Self::NODE }
     }
 
-    /// So small that a few batches reach every limit.
+    /// Bounds for simulations, so small that a few batches reach every limit.
     pub const SIMULATED: Self = Self {
         entry_bytes_max: 400,
         file_bytes: 2048,

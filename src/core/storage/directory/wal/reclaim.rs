@@ -15,8 +15,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Background syncs that follow each other within this time use several threads, which is faster but
-/// delays other writes.
+/// Background syncs that follow each other within this time use several threads, which is faster
+/// but delays other writes.
 const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
 
 /// What earlier reclaims have found.
@@ -55,7 +55,8 @@ impl Wal {
         }
     }
 
-    /// Releases all entries. The files are kept for reuse, unless the log was idle since the last call.
+    /// Releases all entries. The files are kept for reuse, unless the log was idle since the last
+    /// call.
     pub(crate) fn checkpoint(&self) -> Result<(), Error> {
         let was_used = std::mem::take(&mut self.writer.lock().was_used);
         self.release_all(was_used)
@@ -129,7 +130,8 @@ impl Wal {
     }
 
     /// Syncs one segment at a time, which leaves the device free for acknowledgements, or many at
-    /// once when that is too slow for the load. `syncfs` would also wait for other programs' writes.
+    /// once when that is too slow for the load. `syncfs` would also wait for other programs'
+    /// writes.
     fn sync_segments(&self, members: &[Arc<Member>], is_busy: bool) -> Result<(), Error> {
         let synced = AtomicUsize::new(0);
         let failure = Mutex::new(None);

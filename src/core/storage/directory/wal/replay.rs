@@ -248,7 +248,8 @@ impl Wal {
                 plan.rejected.iter().map(|entry| (&entry.file, entry.bytes.clone())).collect();
             shared.quarantine.keep(name, offsets, (self.clock.now(), Reason::Suspect), &pieces)?;
         }
-        // Also what the segment seems to hold: after a failed sync, that may be in memory only.
+        // Bytes that the segment seems to hold are written too: after a failed sync, they may be in
+        // memory only.
         let write = || {
             let segment = self.disk.open(&plan.segment, OpenMode::Write)?;
             for entry in plan.accepted.iter().filter(|entry| entry.first_batch.is_some()) {

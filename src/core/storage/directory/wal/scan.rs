@@ -1,4 +1,5 @@
-//! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
+//! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes
+//! nothing.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
 use crate::batch::scan::Scanner;
@@ -55,9 +56,9 @@ pub(crate) struct Corruption {
 /// What a write-ahead log holds.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
-    /// Each with its length, oldest first.
+    /// The files with their lengths, oldest first.
     pub(super) files: Vec<(FileId, u64)>,
-    /// By the name of the log's directory.
+    /// The entries to replay, by the name of their log's directory.
     pub(crate) streams: BTreeMap<String, Stream>,
     pub(crate) corruptions: Vec<Corruption>,
     /// Whether an entry is torn or corrupt.
@@ -99,7 +100,7 @@ impl Contents {
         let (found, synced) = entries(&tolerant, length, id.salt)?;
         let unreadable = bad.ranges();
         if unreadable.contains(&(0..length)) {
-            // More likely an outage than bad blocks, and the file may hold the only copies.
+            // An outage is more likely than bad blocks, and the file may hold the only copies.
             bad.check()?;
         }
         let mut corrupt = corrupt_ranges(&found, synced, length);
@@ -182,7 +183,8 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
     Ok(found.iter().map(row).chain(problems).collect())
 }
 
-/// The bytes in place of entries that are not intact, although `synced` says that they were durable.
+/// The bytes in place of entries that are not intact, although `synced` says that they were
+/// durable.
 fn corrupt_ranges(found: &[Found], synced: u32, length: u64) -> Vec<Range<u64>> {
     let mut ranges = Vec::new();
     // Where the last intact entry ends, and the number of the next.
@@ -212,7 +214,8 @@ fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::
     Ok(words.any(|word| (u64::from_le_bytes(*word) ^ salt).count_ones() <= SALT_BITS_WRONG_MAX))
 }
 
-/// The entries with an intact header, and how many of the file's entries are known to have been durable.
+/// The entries with an intact header, and how many of the file's entries are known to have been
+/// durable.
 fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<Found>, u32)> {
     let mut source = Scanner::new(&**file, 0, length);
     let mut found = Vec::new();
@@ -250,7 +253,8 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
     Ok((found, synced))
 }
 
-/// Whether the writer could have made this header. Its name and position decide what replay writes to.
+/// Whether the writer could have made this header. Its name and position decide what replay writes
+/// to.
 fn is_plausible(header: &Header<'_>) -> bool {
     u64::from(header.length) <= WAL_ENTRY_BYTES_MAX
         && header.generation < u64::MAX / 2

@@ -18,8 +18,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
-/// One full file also starts that sync if it holds this much for each log. The syncs then cost little
-/// more than their bytes, the device is busy with them for a shorter time, and files are reused sooner.
+/// One full file also starts that sync if it holds this much for each log. The syncs then cost
+/// little more than their bytes, the device is busy with them for a shorter time, and files are
+/// reused sooner.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 /// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
 const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
@@ -31,7 +32,8 @@ const WAL_FREE_SPACE_FACTOR: u64 = 4;
 /// Writes like the last one that preallocated zeros must hold to be worth writing.
 const WRITES_AHEAD_MIN: u64 = 4;
 
-/// Shared, so that no buffer is cleared each time that a file grows.
+/// Zeros for preallocation. They are shared, so that no buffer is cleared each time that a file
+/// grows.
 static ZEROS: LazyLock<Vec<u8>> =
     LazyLock::new(|| vec![0; WAL_PREALLOCATED_BYTES_MAX as usize + DIRECT_ALIGNMENT_BYTES]);
 
@@ -120,7 +122,8 @@ impl Writer {
 }
 
 impl Wal {
-    /// Makes the entries durable with one sync. After `false`, their logs have to sync their segments.
+    /// Makes the entries durable with one sync. After `false`, their logs have to sync their
+    /// segments.
     pub(crate) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
         let mut writer = self.writer.lock();
         let result = self.append_entries(&mut writer, entries);
@@ -176,7 +179,8 @@ impl Wal {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.open_current(writer)?;
-        // Before the write: one that fails may still leave entries behind.
+        // The logs are registered before the write, because a failed write may still leave entries
+        // behind.
         entries.iter().for_each(|entry| writer.register(&entry.member));
         writer.was_used = true;
         let items = entries.iter().map(|entry| Item {

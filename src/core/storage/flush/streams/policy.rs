@@ -1,10 +1,10 @@
 //! Whether a node's larger flushes go to the write-ahead log, or sync their segments in groups.
 //!
-//! The write-ahead log syncs in one trip, but writes every byte twice. The node stays on it until the
-//! second write keeps the device busy. It then tries the segments, and keeps the faster route.
+//! The write-ahead log syncs in one trip, but writes every byte twice. The node stays on it until
+//! the second write keeps the device busy. It then tries the segments, and keeps the faster route.
 //!
-//! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first groups
-//! catch up on that write, and their time therefore counts against the write-ahead log.
+//! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
+//! groups catch up on that write, and their time therefore counts against the write-ahead log.
 //!
 //! Pure: times count from the flusher's start.
 
@@ -15,13 +15,14 @@ use std::time::Duration;
 /// A sync of the write-ahead log that takes this long has waited behind other writes.
 const STALL: Duration = Duration::from_millis(20);
 
-/// The device is short of bandwidth if syncs share it with the second write for this long, and for this
-/// share of the time. The time between syncs is the clients', which no other route would shorten.
+/// The device is short of bandwidth if syncs share it with the second write for this long, and for
+/// this share of the time. The time between syncs is the clients', which no other route would
+/// shorten.
 const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
-/// A smaller share is enough if the write-ahead log stalls. So is a shorter time, if it stalls behind a
-/// background sync: any other stall may be a hiccup.
+/// A smaller share is enough if the write-ahead log stalls. So is a shorter time, if it stalls
+/// behind a background sync: any other stall may be a hiccup.
 const STALLED_MIN: Duration = Duration::from_millis(200);
 const STALLED_SHARE_MIN: f64 = 0.2;
 
@@ -60,7 +61,7 @@ const ALTERNATION_MS: u128 = 250;
 /// One sync of the write-ahead log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Logged<'a> {
-    /// Of the flushes that shared it.
+    /// The sizes of the flushes that shared the sync.
     pub(crate) sizes: &'a [u64],
     pub(crate) took: Duration,
     /// Whether segments were being synced in the background.
@@ -85,10 +86,10 @@ enum Route {
 #[derive(Debug, Default)]
 struct Period {
     began: Duration,
-    /// Of the flushes that could be a stream's.
+    /// The bytes of the flushes that could be a stream's.
     bytes: u64,
-    /// The time of the syncs that met the second write, of those that it held up, and of those among
-    /// them that met a background sync.
+    /// The time of the syncs that met the second write, of those that it held up, and of those
+    /// among them that met a background sync.
     contended: Duration,
     stalled: Duration,
     stalled_by_reclaim: Duration,
@@ -158,7 +159,7 @@ impl StreamPolicy {
         now < self.streams_end && STREAM_FLUSH_BYTES.contains(&bytes)
     }
 
-    /// Takes a sync of the write-ahead log that has just ended.
+    /// Notes a sync of the write-ahead log that has just ended.
     pub(super) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
         let large = sync.sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
         let bytes = if large.clone().count() <= STREAMS_MAX { large.sum() } else { 0 };
@@ -197,12 +198,13 @@ impl StreamPolicy {
         }
     }
 
-    /// Takes the end of a stream's sync.
+    /// Notes the end of a stream's sync.
     pub(super) fn note_synced(&mut self, now: Duration) {
         self.last_sync = now;
     }
 
-    /// Takes a group of streams that starts. Returns the rate of the streams if they have won a trial.
+    /// Takes a group of streams that starts. Returns the rate of the streams if they have won a
+    /// trial.
     pub(super) fn note_group(&mut self, bytes: u64, now: Duration) -> Option<f64> {
         if now >= self.streams_end {
             return None;

@@ -29,7 +29,7 @@ pub(crate) enum Next<T> {
     Idle,
 }
 
-/// Times count from the flusher's start.
+/// The flushes of streams that wait or sync. Times count from the flusher's start.
 pub(crate) struct StreamQueue<T> {
     policy: StreamPolicy,
     gathering: Gathering<T>,
@@ -65,7 +65,7 @@ impl<T> StreamQueue<T> {
         self.policy.note_lone(bytes);
     }
 
-    /// Oldest first.
+    /// The logs that wait, oldest first.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
         self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
     }
@@ -92,7 +92,8 @@ impl<T> StreamQueue<T> {
         None
     }
 
-    /// Starts a group of these logs, whatever the policy says, for a caller that takes all its turns.
+    /// Starts a group of these logs, whatever the policy says, for a caller that takes all its
+    /// turns.
     pub(crate) fn impose(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
             self.logs += 1;

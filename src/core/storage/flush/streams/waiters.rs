@@ -1,5 +1,5 @@
-//! Holds the wake-ups of a commit group until its last flush has ended, so that the group crosses back
-//! to the workers once. A hung file delays them by a bounded time.
+//! Holds the wake-ups of a commit group until its last flush has ended, so that the group crosses
+//! back to the workers once. A hung file delays them by a bounded time.
 //!
 //! Pure: times count from the flusher's start.
 

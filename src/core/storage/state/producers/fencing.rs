@@ -24,8 +24,8 @@ impl Producers {
         self.by_id.get(&id).is_some_and(|producer| producer.has_known_sequence())
     }
 
-    /// The sequence that continues the producer's batches of this epoch, and the offset of the oldest
-    /// that is remembered.
+    /// The sequence that continues the producer's batches of this epoch, and the offset of the
+    /// oldest that is remembered.
     pub fn next_sequence(
         &self,
         id: ProducerId,
@@ -41,8 +41,8 @@ impl Producers {
         producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
     }
 
-    /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither at
-    /// this epoch.
+    /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither
+    /// at this epoch.
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
         let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
@@ -63,7 +63,8 @@ impl Producers {
         (first.first_offset == start).then_some((first.first_sequence, start))
     }
 
-    /// The offset after the newest transaction marker, if this log has appended one since it opened.
+    /// The offset after the newest transaction marker, if this log has appended one since it
+    /// opened.
     pub fn marker_end(&self) -> Option<Offset> {
         self.marker_end
     }

@@ -23,7 +23,8 @@ pub(super) struct Entry {
     pub(super) last_offset_delta: i32,
     /// When a node wrote it, unless compaction has hidden that.
     pub(super) timestamp: TimestampMs,
-    /// By our clock. Much later than the write, if it was replayed or copied late.
+    /// When this replica saw the key, by its own clock. After a replay or a late copy, that is much
+    /// later than the write.
     pub(super) heard: TimestampMs,
     /// This replica appended it as leader, so `heard` is exact.
     pub(super) is_own: bool,
@@ -94,7 +95,7 @@ pub(super) struct KeyQueue {
     newest_row: Row,
     /// For each hash, the position after its newest entry.
     chains: Vec<usize>,
-    /// Keyed, because a Kafka client can choose its ids.
+    /// The hash is keyed, because a Kafka client can choose its ids.
     hasher: RandomState,
 }
 

@@ -32,7 +32,7 @@ pub enum KeyError {
 /// The keys of one log.
 #[derive(Debug, Clone, Default)]
 pub struct Keys {
-    /// Oldest first. A key that the leader forgot and got again may be here twice.
+    /// The keys, oldest first. One that the leader forgot and received again may be here twice.
     entries: KeyQueue,
     /// How many of the newest entries have no usable timestamp.
     undated: usize,
@@ -78,7 +78,7 @@ impl Keys {
         self.count() >= count_max.min(KEYS_PER_LOG_MAX)
     }
 
-    /// The age of the key whose expiry makes room in a full table.
+    /// The age of the key whose expiry frees a slot in a full table.
     pub(crate) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
         let index = self.count().saturating_sub(count_max.min(KEYS_PER_LOG_MAX));
         let Some(entry) = self.entries.iter_from(index).next() else { return 0 };
@@ -88,8 +88,8 @@ impl Keys {
 
     /// When the lifetime of the `index`th entry began, once those before it are gone.
     ///
-    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
-    /// that is half full also dates those by the time in their batches.
+    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a
+    /// table that is half full also dates those by the time in their batches.
     fn birth(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let left = self.count() - index;
         let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;

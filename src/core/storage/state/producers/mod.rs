@@ -7,7 +7,8 @@
 //! - Producers are forgotten by the time that they were last heard, never by the timestamps that
 //!   they send.
 //!
-//! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as producers.
+//! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as
+//! producers.
 
 mod fencing;
 mod key_index;
@@ -59,8 +60,8 @@ pub(crate) struct Producer {
     pub(crate) batches: VecDeque<Seen>,
     /// This log has seen the epoch begin, so its first sequence is 0. Files do not record this.
     saw_epoch_begin: bool,
-    /// What lies below was aborted: never answer a retry with it. `NONE` if only a snapshot knows
-    /// of the last marker, since that does not record its kind.
+    /// Batches below this offset were aborted, so a retry must not count as their duplicate. It is
+    /// `NONE` if only a snapshot knows of the last marker, since that does not record its kind.
     pub(crate) aborted_upto: Offset,
     /// When it was last heard, by our clock.
     heard: TimestampMs,
@@ -327,8 +328,8 @@ impl Producers {
     /// Notes that the records below `start` are deleted.
     pub(crate) fn note_start(&mut self, start: Offset) {
         self.undecided.take_if(|(_, end)| *end <= start);
-        // No repair will show which producers wrote in that range, so their sequences are unknown, and
-        // so is whether their transactions ended there.
+        // No repair will show which producers wrote in that range, so their sequences are unknown,
+        // and so is whether their transactions ended there.
         if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
             self.by_id.retain(|producer| {
                 producer.batches.back().is_none_or(|seen| seen.last_offset >= end)

@@ -49,7 +49,8 @@ impl Producers {
     }
 
     /// What a replica that copies from `start` on cannot learn: the latest remembered batches below
-    /// it, one to a row. `None` without any. It has no transactions: their later batches open them again.
+    /// it, one to a row. `None` without any. It has no transactions: their later batches open them
+    /// again.
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.void_upto(true)..start;

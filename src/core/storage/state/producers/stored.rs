@@ -1,4 +1,5 @@
-//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps all that a replay yields.
+//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps all that a replay
+//! yields.
 
 use super::{Producer, Producers, Seen};
 use purlin_base::ordered::CollectTree as _;

@@ -1,5 +1,5 @@
-//! The producers of one log, by id. Most belong to jobs that have ended, so all are packed as new ones
-//! arrive, and a write unpacks its own again.
+//! The producers of one log, by id. Most belong to jobs that have ended, so all are packed as new
+//! ones arrive, and a write unpacks its own again.
 //!
 //! Invariant: a producer is either active or packed, and callers cannot tell which.
 
@@ -94,7 +94,7 @@ impl Table {
         if !self.active.contains_key(&id) {
             match self.take_packed(&id) {
                 Some(known) => new = known,
-                // Packing copies all, so it gets rarer as they get more.
+                // Packing copies every producer, so it gets rarer as their number grows.
                 None if self.added >= PACKED_MIN.max(self.len() / 32) => self.rebuild(),
                 None => self.added += 1,
             }
@@ -106,7 +106,7 @@ impl Table {
         self.active.remove(id).or_else(|| self.take_packed(id))
     }
 
-    /// Also packs those that stay.
+    /// Keeps the producers that `keeps` accepts, and packs them.
     pub(super) fn retain(&mut self, keeps: impl Fn(&Producer) -> bool) {
         self.active.retain(|_, producer| keeps(producer));
         for slot in self.slots.iter_mut().filter(|slot| slot.bytes > 0) {
