@@ -2,7 +2,7 @@
 //!
 //! The assertions at the end state how the bounds must relate to each other.
 
-use purlin_base::limits::{BATCH_BYTES_MAX_DEFAULT, METADATA_BROKERS_MAX, PARTITIONS_MAX};
+use purlin_base::limits::{BATCH_BYTES_MAX_DEFAULT, PARTITIONS_MAX};
 use purlin_rpc::limits::RPC_FRAME_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;
 pub(crate) mod storage;

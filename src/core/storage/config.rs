@@ -1,6 +1,5 @@
 //! The settings of one log, with Kafka's defaults.
 
-use crate::limits;
 use bytes::Bytes;
 use purlin_base::protocol::records::TimestampKind;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};

@@ -2,7 +2,6 @@
 
 mod integrity;
 
-use crate::limits;
 use crate::replicas::controller_requests::ControllerRequests;
 use crate::replicas::reconcile::Reconciler;
 use crate::tasks::sleep;

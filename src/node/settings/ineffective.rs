@@ -1,7 +1,6 @@
 //! Finds valid settings that can never have their intended effect.
 
 use super::definitions;
-use crate::limits;
 use purlin_security::limits::login::JWKS_REFRESH_MS_MIN;
 use purlin_security::login::{Location, Protocol};
 use purlin_security::tls::ClientAuth;

@@ -39,10 +39,7 @@ mod user;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use purlin_record_commands::{bench, consume, log, produce};
-use purlin_terminal::{
-    client_file, command_config, connect, context, failure, foreign_addresses, interrupt, output,
-    progress, registry, text, units,
-};
+use purlin_terminal::{context, failure};
 use std::process::ExitCode;
 
 /// A Kafka-class replicated log in one binary.

@@ -2,7 +2,6 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use purlin_terminal::failure::Failure;
-use purlin_terminal::limits;
 use purlin_terminal::text::unescape;
 use std::io::{self, Read, Write};
 

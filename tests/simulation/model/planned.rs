@@ -246,7 +246,7 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
                 PlannedChange::passing_on(&world.metadata, &transfers);
             world.apply_cleared(change, approved_transfers);
         }
-        StopStep::Query => stop.is_querying = true,
+        StopStep::RequestStop => stop.is_querying = true,
         StopStep::Collect(collection) => {
             if collection.must_announce {
                 announce_stop(world, id, &image.state);

@@ -9,7 +9,6 @@
 //! Reading ahead never makes a read fail, and never changes what it returns.
 
 use super::Partition;
-use crate::limits;
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;

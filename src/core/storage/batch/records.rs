@@ -1,6 +1,5 @@
 //! Decodes the records inside a batch, for look-ups by timestamp and for transaction markers.
 
-use crate::limits;
 use bytes::Bytes;
 use purlin_base::protocol::records::{
     BatchError, BatchHeader, ControlRecord, decode_records, scan_records,

@@ -2,7 +2,6 @@
 
 use crate::config::{LogConfig, Origin};
 use crate::error::{AppendError, RecordError};
-use crate::limits;
 use bytes::{Bytes, BytesMut};
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::{

@@ -5,7 +5,6 @@
 //! themselves once space is freed.
 
 use crate::config::Origin;
-use crate::limits;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::spawn;
 use std::path::{Path, PathBuf};

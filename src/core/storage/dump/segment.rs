@@ -3,7 +3,6 @@
 use super::{BatchEntry, Entry, RecordEntry, problem};
 use crate::batch::scan::is_zero_filled;
 use crate::error::Error;
-use crate::limits;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::protocol::records::{

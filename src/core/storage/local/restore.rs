@@ -4,7 +4,6 @@ use super::log::Log;
 use crate::batch::validate::invalid;
 use crate::config::Origin;
 use crate::error::AppendError;
-use crate::limits;
 use bytes::{Bytes, BytesMut};
 use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
 use purlin_base::types::restore::RESTORED_PRODUCER_MIN;

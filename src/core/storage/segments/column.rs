@@ -6,7 +6,6 @@
 use crate::directory::segment_files::SegmentFiles;
 use crate::file::access::FileKind;
 use crate::file::index::{Entry, last_where};
-use crate::limits;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::spawn;
 use std::io;

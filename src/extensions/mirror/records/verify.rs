@@ -109,7 +109,7 @@ async fn run(
     report.send_modify(|report| report.partitions = skipped);
     let progress = |more| {
         records.set(records.get() + more);
-        if records.get() % 4096 == 0 {
+        if records.get().is_multiple_of(4096) {
             report.send_modify(|report| report.records = records.get());
         }
     };

@@ -20,7 +20,8 @@ const UNSEEN_IDS: i32 = 100_000;
 fn local(task: &Task) -> Registry {
     let node = Arc::clone(&task.node);
     Registry::local(Box::new(move |request| {
-        let (node, registry) = (Arc::clone(&node), Arc::clone(&node.registry));
+        let node = Arc::clone(&node);
+        let registry = Arc::clone(&node.registry);
         Box::pin(async move {
             node.on_data(async move { Ok(registry.serve_own(request).await) })
                 .await

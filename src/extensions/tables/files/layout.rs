@@ -145,7 +145,9 @@ fn nodes(
                 group.with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()?
             }
             _ => {
-                let (id, kind, storage) = (*id, kind.clone(), Storage::of(kind));
+                let id = *id;
+                let storage = Storage::of(kind);
+                let kind = kind.clone();
                 leaves.push(Leaf { id, kind, storage, defined, is_repeated, has_metrics: false });
                 primitive(field, repetition)?
             }

@@ -20,7 +20,6 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::fetch_watch::{Due, Watch};
-use crate::limits;
 use purlin_base::env::rng;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use purlin_security::access::Principal;

@@ -80,7 +80,6 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 
-use crate::limits;
 use purlin_base::env::descriptors::Shares;
 use purlin_base::env::shutdown::Shutdown;
 

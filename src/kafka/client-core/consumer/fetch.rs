@@ -2,9 +2,9 @@
 
 use super::partition::Position;
 use super::{Batch, ConsumerOptions, Isolation, PartitionRequest};
+use crate::Error;
 use crate::cluster::{Cluster, Purpose};
 use crate::requests::{self, FETCH_BY_NAME};
-use crate::{Error, limits};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{

@@ -20,7 +20,6 @@ pub use tail::{Count, Search};
 
 use super::cluster::Cluster;
 use super::{Error, cluster::Backoff};
-use crate::limits;
 use bytes::Bytes;
 use fetch::Fetched;
 use futures::future::BoxFuture;

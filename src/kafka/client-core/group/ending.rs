@@ -8,7 +8,7 @@ use super::offsets::{self, TopicIdPartition};
 use crate::consumer::{Consumer, OffsetQuery, list_offsets};
 use crate::coordinator::Coordinator;
 use crate::error::Unread;
-use crate::{Cluster, Error, limits};
+use crate::{Cluster, Error};
 use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -89,7 +89,8 @@ pub(crate) async fn fetch_as(
                 // What was not asked for is not read.
                 (None, Some(_)) => continue,
                 (None, None) => {
-                    let (topic, topic_id) = (Arc::from(&*topic.name), topic.topic_id);
+                    let topic_id = topic.topic_id;
+                    let topic = Arc::from(&*topic.name);
                     TopicIdPartition { topic, topic_id, partition }
                 }
             };

@@ -3,7 +3,7 @@
 use super::ProducerRecord;
 use super::accumulator::Identity;
 use super::outcome::Outcome;
-use crate::{Error, limits};
+use crate::Error;
 use bytes::{Bytes, BytesMut};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{

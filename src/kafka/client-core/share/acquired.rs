@@ -2,8 +2,8 @@
 
 use super::acks::Pending;
 use super::{Lock, Partition, ShareRecord};
+use crate::Error;
 use crate::consumer::{Batch, ConsumerRecord};
-use crate::{Error, limits};
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, decode_records};
 use purlin_base::types::Offset;

@@ -1,7 +1,7 @@
 //! Versions and frames.
 
 use super::fake::{Fake, FakeResponse, USUAL, versions};
-use crate::{Address, Cluster, ClusterOptions, Error, limits};
+use crate::{Address, Cluster, ClusterOptions, Error};
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::{ApiKey, ErrorCode};
 use std::sync::{Arc, Mutex};

@@ -269,7 +269,8 @@ impl Audit<'_> {
             let calls = self.nodes.iter().map(|node| {
                 let is_repeated = has_responded(node);
                 let call = if is_repeated { Call::Open } else { call };
-                let (node, result) = (*node, self.auditor.call(*node, self.id, call));
+                let node = *node;
+                let result = self.auditor.call(node, self.id, call);
                 async move { (!is_repeated).then_some((node, result.await)) }
             });
             let results: Vec<(NodeId, CallResult)> =

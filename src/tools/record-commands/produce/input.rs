@@ -15,7 +15,6 @@ use purlin_records::typed::csv::Reader;
 use purlin_records::typed::{Encoders, Part};
 use purlin_schema::WorkBudget;
 use purlin_terminal::failure::{Failure, warn};
-use purlin_terminal::limits;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};

@@ -98,7 +98,9 @@ impl Records {
     fn note_poll(&mut self, op: &Op, rows: &BTreeMap<Key, Vec<(LogOffset, Value)>>) {
         for (key, row) in rows {
             let has_failed = op.kind == Kind::Fail;
-            let (op, process, key) = (op.index, op.process, *key);
+            let process = op.process;
+            let op = op.index;
+            let key = *key;
             self.seen.extend(row.iter().map(|(offset, value)| Seen {
                 op,
                 process,

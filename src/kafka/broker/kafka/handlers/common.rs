@@ -9,7 +9,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::kafka::context::Context;
-use crate::limits;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use purlin_coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};

@@ -13,7 +13,6 @@ use super::mutations;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use crate::kafka::view::View;
-use crate::limits;
 use purlin_admin_api::tags::NO_QUORUM_TAG;
 use purlin_base::env::{rng, spawn};
 use purlin_base::protocol::messages::metadata::{

@@ -20,7 +20,6 @@ use crate::kafka::fetch_session::{PartitionKey, TopicRef, Wanted};
 use crate::kafka::fetch_watch::{Basis, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
-use crate::limits;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
