@@ -17,7 +17,7 @@ pub enum Proposal {
     Bucket(Change),
 }
 
-/// The part of [`metadata::Handle`] that tiering uses, and what else a simulation replaces.
+/// The part of [`purlin_metadata::Handle`] that tiering uses, and what else a simulation replaces.
 pub trait Quorum: std::fmt::Debug + Send + Sync {
     fn image(&self) -> Arc<Image>;
 

@@ -95,7 +95,7 @@ async fn run(
     logs::await_leadership(&task.node, &partition_ids).await;
     let source = Source::of(task).await?;
     let image = task.node.image();
-    let records = Cell::new(0);
+    let records = Cell::new(0_u64);
     // A team that has moved may delete its old topic, which leaves nothing to compare.
     let listed = source.topics(None).await?;
     let is_cleaned_up = |(id, _): &mut PartitionId| {

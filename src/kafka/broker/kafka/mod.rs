@@ -90,7 +90,7 @@ const WRITE_STALL_MS_MAX: u64 = 60_000;
 
 /// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It
 /// returns once every connection has ended. Responses that are pending are still written, within
-/// [`limits::DRAIN_MS_MAX`] milliseconds.
+/// `DRAIN_MS_MAX` milliseconds.
 pub fn serve(
     context: Context,
     hooks: Hooks,

@@ -40,7 +40,7 @@ pub enum DecodeError {
     )]
     Entries,
     /// More tagged fields in one structure than
-    /// [`crate::protocol::primitives::reader::TAGGED_FIELDS_MAX`].
+    /// `TAGGED_FIELDS_MAX`.
     #[error("{0} tagged fields in one structure")]
     TaggedFields(usize),
     /// Null where this version knows no null.
