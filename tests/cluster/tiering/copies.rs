@@ -244,7 +244,7 @@ fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
     site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
     let refusal = site.cluster.command(&["cluster", "bucket", "adopt", "--yes"]).unwrap_err();
     assert!(refusal.contains("only this copy has some records of t-0"), "{refusal}");
-    assert_eq!(site.batches(6..9).len(), 3);
+    assert_eq!(site.batches(6..19).len(), 5);
 }
 
 #[test]
