@@ -14,7 +14,7 @@ const KEY_FILES_CHECK_MS: u64 = 1_000;
 
 pub(super) struct Client {
     store: Arc<dyn ObjectStore>,
-    /// Removed from errors, because stores quote the request that they reject.
+    /// The credentials to remove from errors, because stores quote the request that they reject.
     secrets: Vec<String>,
     source: Option<Source>,
     /// How many bulk deletes in a row have failed where single ones worked.
@@ -67,7 +67,7 @@ impl Client {
         Arc::clone(&self.store)
     }
 
-    /// `None` for a directory.
+    /// The cloud store with current keys, or `None` for a local directory.
     pub(super) fn cloud(&mut self) -> Option<Arc<dyn CloudStore>> {
         self.reread_keys();
         self.source.as_ref().map(|source| Arc::clone(&source.store))
@@ -81,7 +81,8 @@ impl Client {
         self.bulk_failures = 0;
     }
 
-    /// Notes that single deletes worked instead. A brief outage looks the same, so once proves nothing.
+    /// Notes that a bulk delete failed where single deletes worked. A brief outage looks the same,
+    /// so only repeated failures turn bulk deletes off.
     pub(super) fn note_bulk_failure(&mut self) {
         self.bulk_failures = self.bulk_failures.saturating_add(1);
         if self.bulk_failures >= BULK_DELETE_FAILURES_MAX {
@@ -96,11 +97,11 @@ impl Client {
         (settings != *current).then_some(settings)
     }
 
-    /// Another client, unless the new settings are the same or unusable.
+    /// Builds a client with the changed settings. `None` if they are the same or unusable.
     pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Self> {
         let source = self.source.as_ref()?;
         let mut next = Self::new(&source.url, source.options, self.other_settings(change)?).ok()?;
-        // For the requests in flight.
+        // Requests in flight still use the old secrets, so their errors must be redacted too.
         next.secrets.extend(source.settings.secrets());
         next.bulk_failures = self.bulk_failures;
         Some(next)

@@ -1,6 +1,7 @@
 //! A store's credentials, region and endpoint, from its provider's environment variables.
 //!
-//! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
+//! Without credentials, `object_store` asks the cloud's metadata service. This module therefore
+//! checks that credentials are set, unless the operator allows that service.
 
 use super::location::{BucketUrl, Provider};
 use super::redact::redacted;
@@ -22,7 +23,7 @@ const CONNECT_MS: u64 = 5_000;
 /// Largest file that holds a key.
 const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The names that Azure's own tools use, with those of `object_store`.
+/// The variable names of Azure's own tools, each with its equivalent in `object_store`.
 const ALIASES: [(&str, &str); 2] = [
     ("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME"),
     ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"),
@@ -34,7 +35,7 @@ const SECRET_BYTES_MIN: usize = 8;
 /// The operator's choices, besides the variables.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectOptions {
-    /// Without keys, ask the metadata service of this machine or container.
+    /// Whether the metadata service of this machine or container may be asked if no keys are set.
     pub instance_credentials: bool,
     /// How long a failing request is retried.
     pub retry_timeout: Duration,
@@ -63,7 +64,7 @@ pub fn aws_credentials(
 pub(super) struct Settings {
     provider: Provider,
     values: BTreeMap<String, String>,
-    /// The paths of the values that can be read again. A pipe cannot.
+    /// The file of each value that can be read again, which excludes values from pipes.
     files: BTreeMap<String, String>,
 }
 
@@ -84,7 +85,7 @@ fn read_secret(path: &str) -> io::Result<String> {
     }
 }
 
-/// The library panics on a value that cannot be part of a header.
+/// Rejects values that cannot be part of an HTTP header, because `object_store` panics on them.
 fn is_usable(key: &str, value: &str) -> bool {
     key.ends_with("SERVICE_ACCOUNT_KEY") || !value.contains(char::is_control)
 }
@@ -154,7 +155,8 @@ impl Settings {
         Ok(Self { provider, values, files })
     }
 
-    /// A file that is missing or empty, as during its rotation, keeps its value.
+    /// Reads the key files again. A value is kept if its file is missing or empty, as during
+    /// rotation.
     pub(super) fn reread_files(&mut self) {
         for (key, path) in &self.files {
             if let Some(value) = read_secret(path).ok().filter(|value| is_usable(key, value)) {
@@ -169,7 +171,7 @@ impl Settings {
             .or_insert_with(|| "sha256".to_owned());
     }
 
-    /// Only S3's client deletes in bulk by default, and can do without.
+    /// Turns bulk deletes off. Only the S3 client uses them by default and can work without them.
     pub(super) fn delete_singly(&mut self) {
         if self.provider == Provider::S3 {
             self.values.insert("AWS_DISABLE_BULK_DELETE".to_owned(), true.to_string());

@@ -72,7 +72,7 @@ struct Client {
     fault: Fault,
     script: Option<Arc<dyn Script>>,
     requests: Arc<AtomicUsize>,
-    /// Held during a pause, which so stops the client's other tasks too.
+    /// Held during a pause, so that the pause stops the client's other tasks too.
     gate: Arc<tokio::sync::Mutex<()>>,
 }
 

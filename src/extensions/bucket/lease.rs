@@ -1,4 +1,4 @@
-//! An object that one process holds by rewriting it.
+//! A lease: an object in the bucket that one process holds by rewriting it periodically.
 //!
 //! No clocks are compared: a lease is taken over after it was seen not to change. A paused holder
 //! can thus lose it, and must call [`Lease::is_held`] before each step that needs it.
@@ -24,7 +24,7 @@ const FREE: &[u8] = b"free\n";
 /// Time between two looks at another holder's lease.
 const POLL: Duration = Duration::from_millis(500);
 
-/// Renewed in the background until it is released or dropped.
+/// A held lease, which is renewed in the background until it is released or dropped.
 #[derive(Debug)]
 pub struct Lease {
     holder: Holder,
@@ -39,7 +39,7 @@ struct Holder {
 }
 
 impl Holder {
-    /// Each `step` gives other content, and so another version.
+    /// Writes the lease conditionally. Each `step` gives different content, and so a new version.
     async fn write(&self, step: u64, over: Option<Version>) -> io::Result<Option<Version>> {
         self.bucket.put_if(self.name, format!("{} {step}\n", self.id).into(), over).await
     }
@@ -83,7 +83,8 @@ impl Holder {
     async fn renew(self) {
         for step in 4.. {
             sleep(Duration::from_millis(LEASE_RENEW_MS)).await;
-            // The holder's own requests report a store that stays unreachable.
+            // Errors are ignored here, because the holder's own requests report an unreachable
+            // store.
             match self.current().await {
                 Ok(None) => return,
                 Ok(version) => drop(self.write(step, version).await),
@@ -94,7 +95,8 @@ impl Holder {
 }
 
 impl Lease {
-    /// `None` if a live process holds it. Waits for the lease of a dead one to run out.
+    /// Takes the lease, or returns `None` if a live process holds it. Waits for the lease of a dead
+    /// process to expire.
     pub async fn acquire(bucket: &Bucket, name: &'static str) -> io::Result<Option<Self>> {
         let id = TopicId(rng::id_bytes()).to_string();
         let holder = Holder { bucket: bucket.clone(), name, id };
@@ -110,7 +112,7 @@ impl Lease {
         Ok(self.holder.current().await?.is_some())
     }
 
-    /// Spares the next holder its wait. A failure costs only that.
+    /// Marks the lease as free. If that fails, the next holder only has to wait for it to expire.
     pub async fn release(self) {
         self.renewal.abort();
         let Holder { bucket, name, .. } = &self.holder;

@@ -47,10 +47,10 @@ use std::time::Duration;
 
 /// A PUT without a response is sent once more after this time, besides the time for its bytes.
 const HEDGE_MS: u64 = 12_000;
-/// The slowest upload that is not sent twice.
+/// The lowest upload rate at which a PUT is not sent a second time.
 const HEDGE_BYTES_PER_MS: u64 = 200;
 
-/// Changes whenever an object's content does.
+/// An object's version, which changes whenever its content does.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Version(UpdateVersion);
 
@@ -67,7 +67,7 @@ pub struct Object {
 pub struct Bucket {
     client: Arc<Mutex<Client>>,
     prefix: Key,
-    /// For a `file://` URL.
+    /// The local directory, if the URL begins with `file://`.
     directory: Option<PathBuf>,
     /// Present if other users of the machine must not read that directory's objects.
     private: Option<PrivateRoot>,
@@ -127,7 +127,7 @@ impl Bucket {
         }
     }
 
-    /// The objects in one of its directories.
+    /// The bucket that consists of this one's subdirectory `name`.
     pub fn below(&self, name: &str) -> io::Result<Self> {
         let directory = self.directory.as_ref().map(|directory| directory.join(name));
         Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
@@ -140,8 +140,9 @@ impl Bucket {
         }
     }
 
-    /// This must precede each write, because the library removes a directory with its last object,
-    /// and creates it again with the umask's mode.
+    /// Creates an object's top-level directory with a private mode. This must precede each write,
+    /// because `object_store` removes a directory with its last object, and creates it again with
+    /// the umask's mode.
     async fn prepare(&self, name: &str) {
         if let Some((root, directory)) = self.private.as_ref().zip(self.directory.as_ref()) {
             root.prepare(&directory.join(name)).await;
@@ -220,7 +221,8 @@ impl Bucket {
             .map_err(|error| self.explain(error))
     }
 
-    /// For names that are never used for other content, so that the request can be repeated.
+    /// Writes an object. Its name must never be used for other content, because the request may be
+    /// sent twice.
     pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.put_chunks(name, vec![bytes]).await
     }
@@ -249,7 +251,8 @@ impl Bucket {
         self.put(name, bytes).await.inspect(|()| restrict(&path, 0o600))
     }
 
-    /// A hedged PUT. The library's timeout has to allow for the slowest upload, and ends its retries.
+    /// Sends a PUT, and a second one if the first is slow. The timeout of `object_store` cannot do
+    /// this: it has to allow for the slowest upload, and it ends the retries.
     async fn send(
         &self,
         key: &Key,
@@ -362,8 +365,8 @@ impl Bucket {
         waits::noted(self.store().copy(&from, &to)).await.map_err(|error| self.explain(error))
     }
 
-    /// An object that is already gone is no error. Some stores that are otherwise like S3 refuse bulk
-    /// deletes, each with another status. They show by single deletes that succeed instead.
+    /// Deletes objects. One that is already gone is no error. Some S3-compatible stores refuse bulk
+    /// deletes, each with a different status, so a failed bulk delete is retried as single deletes.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
         // No request would be sent, so the success would say nothing about the store.
         if names.is_empty() {
@@ -387,7 +390,7 @@ impl Bucket {
     }
 }
 
-/// A bulk delete skips missing objects, so there "not found" is about the request itself.
+/// Deletes `keys`. A bulk delete skips missing objects, so its "not found" is a real failure.
 async fn delete(
     store: Arc<dyn ObjectStore>,
     keys: Vec<Key>,
@@ -404,7 +407,7 @@ async fn delete(
     Ok(())
 }
 
-/// As S3 does in a bucket with Object Lock.
+/// Whether the store refused a PUT for lack of a checksum, as S3 does with Object Lock.
 fn demands_checksum(error: &object_store::Error) -> bool {
     error.to_string().to_ascii_lowercase().contains("content-md5")
 }

@@ -1,4 +1,4 @@
-//! Telling a local directory from the URL of a bucket.
+//! Parses a location as either a local directory or the URL of a bucket.
 
 use object_store::path::Path as Key;
 use percent_encoding::percent_decode_str;
@@ -49,7 +49,7 @@ pub enum Location {
     Bucket(BucketUrl),
 }
 
-/// The scheme of a URL. `s3:/bucket` counts too: tools that normalise paths leave that.
+/// The scheme of a URL. `s3:/bucket` counts too, because path normalisation turns `//` into `/`.
 pub fn url_scheme(text: &str) -> Option<&str> {
     let (scheme, _) = text.trim_start().split_once(":/")?;
     let is_valid = scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
@@ -60,11 +60,13 @@ pub fn url_scheme(text: &str) -> Option<&str> {
 }
 
 impl Location {
-    /// Refuses other remote locations, which would become directories such as `sftp:/host`.
+    /// Parses a path or URL. Unsupported remote locations are refused, because they would become
+    /// local directories such as `sftp:/host`.
     pub fn parse(path: PathBuf) -> Result<Self, String> {
         let text = path.to_string_lossy().trim().to_owned();
         let Some(scheme) = url_scheme(&text) else {
-            // The forms of scp and restic. Earlier releases made such a directory, which still opens.
+            // Locations in the syntax of scp or restic are refused, unless an earlier release has
+            // already created a local directory of that name.
             let first = text.split('/').next().and_then(|first| first.split_once(':'));
             let is_remote = first.is_some_and(|(head, rest)| {
                 RESTIC_STORES.contains(&head)

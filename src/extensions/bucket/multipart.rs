@@ -101,7 +101,7 @@ impl Bucket {
     }
 }
 
-/// The library writes to `NAME#1`, and renames that file.
+/// Finds partial files, with their final names. `object_store` writes to `NAME#1` and renames it.
 fn unfinished(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
     let mut directories = vec![root];
     let mut found = Vec::new();

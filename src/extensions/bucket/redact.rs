@@ -3,7 +3,7 @@
 /// Characters of a store's error that are shown.
 const ERROR_CHARS_MAX: usize = 500;
 
-/// One short line without the secrets.
+/// Shortens an error to one line, and removes the secrets from it.
 pub(crate) fn redacted(text: String, secrets: &[String]) -> String {
     let text = secrets.iter().fold(text, |text, secret| text.replace(secret, "[redacted]"));
     let words: Vec<&str> = text.split_whitespace().collect();

@@ -13,13 +13,14 @@ impl Drop for InFlight {
     }
 }
 
+/// Runs `request`, and counts its start and end for `progress`.
 pub(super) async fn noted<T>(request: impl Future<Output = T>) -> T {
     BEGUN.fetch_add(1, Relaxed);
     let _counted = InFlight;
     request.await
 }
 
-/// The number of requests that have ended, while another is in flight.
+/// The number of requests that have ended so far, or `None` if no request is in flight.
 pub fn progress() -> Option<u64> {
     Some(ENDED.load(Relaxed)).filter(|ended| *ended < BEGUN.load(Relaxed))
 }

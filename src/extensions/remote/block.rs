@@ -33,9 +33,9 @@ pub struct Summary {
     pub has_gaps: bool,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
-    /// After the last transactional batch; zero without one.
+    /// The offset after the last transactional batch, or zero if there is none.
     pub(super) transactions_end: Offset,
-    /// From its first batch with an idempotency key to its last.
+    /// The span from the block's first batch with an idempotency key to its last.
     pub(super) keys: Option<KeySpan>,
 }
 
@@ -109,7 +109,7 @@ impl BlockBuilder {
         self.chunks.push(chunk);
     }
 
-    /// The block's bytes. Without timestamps, its age counts from `now`.
+    /// Returns the block's summary and bytes. A block without timestamps ages from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
         let Self { mut entry, chunks, epochs, transactions, transactions_end, keys, records } =

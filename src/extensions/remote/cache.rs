@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 const DOWNLOADS_MAX: usize = 64;
 /// Downloads in flight or waiting, for each of the two caches.
 const LOADS_MAX: usize = 16 * 1024;
-/// What a cached item counts for at least.
+/// The smallest size that is charged for a cached item.
 const CACHED_BYTES_MIN: u64 = 1024;
 /// How long a downloaded block waits for its reader before another may replace it.
 const CACHE_HOLD_MS: u64 = 5_000;
@@ -54,9 +54,9 @@ struct Slot<T> {
 #[derive(Debug)]
 struct State<T> {
     capacity: u64,
-    /// Of the slots, and of the downloads in flight.
+    /// The bytes of the cached items and of the downloads that have reserved memory.
     used: u64,
-    /// Of the unread slots, and of all downloads, without slices.
+    /// The bytes of unread items and of all downloads, excluding slices. This bounds read-ahead.
     wanted: u64,
     serial: u64,
     slots: HashMap<Key, Slot<T>>,
@@ -65,7 +65,7 @@ struct State<T> {
     failed: HashMap<Key, (Error, Instant)>,
 }
 
-/// A slice holds only what a reader has asked for.
+/// The bytes that count as read-ahead. A slice has none, because a reader has asked for all of it.
 fn speculative(key: &Key, bytes: u64) -> u64 {
     if key.3.is_none() { bytes } else { 0 }
 }
@@ -116,7 +116,7 @@ impl<T> State<T> {
 #[derive(Debug)]
 pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
-    /// Downloads get their memory in order.
+    /// Held by the download that is waiting for memory, so that downloads get it in order.
     turn: tokio::sync::Mutex<()>,
     downloads: Semaphore,
     freed: Notify,
@@ -159,8 +159,8 @@ impl<T> Cache<T> {
         idle.iter().for_each(|key| drop(state.take(key)));
     }
 
-    /// The item, which counts as unread until [`Self::release`]. If nobody is downloading a missing
-    /// one, `start` gets the job.
+    /// The item, which counts as unread until [`Self::release`]. If the item is missing and not
+    /// being downloaded, `start` is called to download it.
     pub(super) fn get(
         self: &Arc<Self>,
         key: Key,
@@ -202,7 +202,8 @@ impl<T> Cache<T> {
             || state.failure(key).is_some()
     }
 
-    /// Whether so many more unread bytes stay within `limit`. Half of the cache is kept for demand.
+    /// Whether reading `bytes` ahead keeps the unread bytes within `limit`. Half of the cache and
+    /// of the download slots is kept for reads that were requested.
     pub(super) fn may_speculate(&self, bytes: u64, limit: u64) -> bool {
         let state = self.state.lock();
         state.wanted + bytes <= limit.min(state.capacity / 2)
@@ -245,7 +246,7 @@ impl<T> Load<T> {
         let admission = async {
             let _turn = cache.turn.lock().await;
             while !self.reserve() {
-                // Holds run out without a notice.
+                // No notification is sent when an unread item becomes evictable, so this polls.
                 let step = Duration::from_millis(CACHE_HOLD_MS / 20);
                 let _ = timeout(step, cache.freed.notified()).await;
             }

@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Ends with the format's version.
+/// The magic number, whose last byte is the format's version.
 const MAGIC: &[u8; 4] = b"PRT\x01";
 
-/// The value behind a magic number, with a checksum.
+/// Encodes a value between the magic number and a checksum.
 pub fn seal<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = MAGIC.to_vec();
     binary::append(&mut bytes, value, VARINT);
@@ -22,7 +22,7 @@ pub fn seal<T: Serialize>(value: &T) -> Bytes {
     bytes.into()
 }
 
-/// `None` unless [`seal`] wrote exactly these bytes.
+/// Decodes a sealed value. Returns `None` unless [`seal`] wrote exactly these bytes.
 pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (covered, crc) = bytes.split_last_chunk()?;
     let body = covered.strip_prefix(MAGIC)?;
@@ -44,7 +44,8 @@ pub(super) fn unseal_first<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Opt
 /// Where a topic's objects are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
-    /// `None` for the URL of the page that names it, so that a bucket can be moved.
+    /// The bucket's URL. `None` means that of the page that names this home, so that a bucket can
+    /// be moved.
     pub url: Option<String>,
     pub cluster: ClusterId,
     pub topic: TopicId,
@@ -110,27 +111,27 @@ pub fn head_id(name: &str) -> Option<(TopicId, PartitionIndex, u64)> {
 pub struct Entry {
     /// 0 for a block. A page lists entries of the level below its own.
     pub level: u8,
-    /// `None` for the home of the page that lists it.
+    /// Where the object is stored. `None` means the home of the page that lists the entry.
     pub home: Option<Arc<Home>>,
     pub object: ObjectId,
     /// The bytes within the object, and their checksum.
     pub position: u32,
     pub length: u32,
     pub crc: u32,
-    /// Whether the object expires with it.
+    /// Whether this entry is the last in its object, so that the object expires with it.
     pub ends_object: bool,
     pub start: Offset,
     pub end: Offset,
-    /// Of the record batches.
+    /// The size of the record batches.
     pub bytes: u64,
-    /// Leaves out transaction markers.
+    /// The largest timestamp, excluding those of transaction markers.
     pub max_timestamp: TimestampMs,
-    /// What retention by age counts from.
+    /// The time from which retention counts the entry's age.
     pub newest: TimestampMs,
 }
 
 impl Entry {
-    /// The manifest itself.
+    /// The entry that stands for the manifest itself.
     pub fn root(pointer: &Pointer) -> Self {
         Self {
             level: u8::MAX,

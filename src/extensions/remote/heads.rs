@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// Heads that a restore reads at once.
 const HEAD_READS_MAX: usize = 32;
 
-/// Listings of one partition, while a live cluster keeps replacing its head.
+/// How often a partition's heads are listed again if a live cluster keeps replacing the newest.
 const ATTEMPTS: usize = 8;
 
 /// The highest generation of each partition below `directory`.
@@ -22,7 +22,7 @@ pub async fn generations(
     store: &Store,
     directory: &str,
 ) -> Result<BTreeMap<(TopicId, PartitionIndex), u64>, Error> {
-    // In the order of names, so the highest comes last.
+    // The listing is sorted by name, so the highest generation comes last.
     let names = store.list(directory).await?;
     let ids = names.keys().filter_map(|name| head_id(name));
     Ok(ids.map(|(topic, index, generation)| ((topic, index), generation)).collect_tree())
@@ -77,7 +77,7 @@ pub struct Retired {
 }
 
 impl Retired {
-    /// Those below `directory`, each partition's by generation.
+    /// Lists the retired heads below `directory`, ordered by generation within each partition.
     pub async fn list(store: &Store, directory: &str) -> Result<Vec<Self>, Error> {
         let parse = |name: String| {
             let (head, time) = name.rsplit_once('-')?;
@@ -92,7 +92,7 @@ impl Retired {
         read(store, self.name.clone()).await?.ok_or_else(|| Error::Missing(self.name.clone()))
     }
 
-    /// Retires `head` as of the time at which it says that it was written.
+    /// Stores `head` as retired since the time in its `written` field.
     pub async fn write(
         store: &Store,
         home: &Home,

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 const SPANS_MAX: usize = 32;
 
-/// The order of fields is the format.
+/// A range of offsets with idempotency keys. The order of fields is the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeySpan {
     pub(super) start: Offset,
@@ -24,7 +24,7 @@ impl KeySpan {
     }
 }
 
-/// Ascending by offset. Older spans cover more time.
+/// A partition's spans in ascending order of offset. Older spans cover more time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeySpans(Vec<KeySpan>);
 
@@ -38,7 +38,7 @@ impl KeySpans {
         if self.0.len() <= SPANS_MAX {
             return;
         }
-        // The two that cover the least time for their age.
+        // Merges the two neighbouring spans that cover the least time relative to their age.
         let coarseness = |run: &[KeySpan]| {
             let between = |one: KeySpan, other: KeySpan| one.newest.0.abs_diff(other.newest.0);
             (between(run[0], run[2]) as f64 + 1.0) / (between(run[2], span) as f64 + 1.0)

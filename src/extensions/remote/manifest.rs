@@ -30,10 +30,11 @@ pub struct Manifest {
     /// The latest leader epochs, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
     unfinished: Vec<Unfinished>,
-    /// No transactional batch lies at or after it. Sealed separately, behind the rest.
+    /// No transactional batch lies at or after this offset. It is sealed separately, after the
+    /// fields above.
     #[serde(skip)]
     plain_from: Option<Offset>,
-    /// Sealed behind `plain_from` unless it is empty.
+    /// Where the idempotency keys are. It is sealed after `plain_from`, unless it is empty.
     #[serde(skip)]
     keys: KeySpans,
 }
@@ -63,7 +64,7 @@ impl Manifest {
         Some(page)
     }
 
-    /// Makes it record where transactions end. The manifests of early releases do not.
+    /// Makes the manifest record where transactional batches end. Those of early releases do not.
     pub fn track_transactions(&mut self) {
         self.plain_from = Some(self.plain_from());
     }
@@ -86,7 +87,7 @@ impl Manifest {
         self.start
     }
 
-    /// An index page has none.
+    /// Whether this is a manifest with leader epochs. An index page has none.
     pub(super) fn has_epochs(&self) -> bool {
         !self.epochs.is_empty()
     }
@@ -112,7 +113,8 @@ impl Manifest {
         self.entries.iter().map(|entry| entry.bytes).sum()
     }
 
-    /// As the log's `epoch_end_offset`, if a later epoch is uploaded too.
+    /// The end of `epoch`, like the log's `epoch_end_offset`. `None` unless a later epoch is
+    /// uploaded.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         // An unclean election can be followed by records of older epochs.
         let at = self.epochs.iter().rposition(|known| known.0 <= epoch)?;
@@ -201,11 +203,12 @@ impl Manifest {
     /// Forgets the leaders and producers of the cluster that wrote the blocks.
     pub fn restore(&mut self) {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
-        // Until the markers that the restore appends are uploaded.
+        // These transactions stay unfinished until the markers that the restore appends are
+        // uploaded.
         self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
-    /// The object's bytes, and what the metadata says of them.
+    /// Encodes the manifest, and returns the pointer for the metadata with the object's bytes.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
         let keys = self.plain_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());
         let extensions = self.plain_from.iter().map(format::seal).chain(keys.map(format::seal));

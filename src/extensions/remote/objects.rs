@@ -1,4 +1,5 @@
-//! One partition's objects, read past the cache: which a manifest needs, and which are lost.
+//! Reads one partition's objects without the cache, to find those that a manifest needs and those
+//! that are lost.
 
 use super::block::Block;
 use super::{Entry, Error, Home, Manifest, Store};

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(super) struct Pace {
     rate: AtomicU64,
-    /// Its lock is the turn.
+    /// A transfer holds this lock while it waits, so transfers are admitted in order.
     limiter: tokio::sync::Mutex<Limiter>,
 }
 
@@ -35,13 +35,13 @@ impl Pace {
             if left.is_zero() {
                 return limiter.spend(bytes as f64, now());
             }
-            // In steps, so that a raised limit takes effect.
+            // The wait is split into steps, so that a raised limit takes effect.
             tokio::time::sleep(left.min(Duration::from_secs(1))).await;
         }
     }
 }
 
-/// By tokio's clock, which tests can pause.
+/// The current time by tokio's clock, which tests can pause.
 fn now() -> std::time::Instant {
     Instant::now().into_std()
 }

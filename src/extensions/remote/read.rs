@@ -1,7 +1,7 @@
 //! Reads of the remote tier. They never wait: what is not cached is downloaded in the background.
 //!
-//! No more is downloaded ahead of a partition's readers than they took in the last seconds, apart
-//! from a small budget that all share. Otherwise they get *slices* of a block.
+//! Read-ahead for a partition is limited to what its readers consumed in the last seconds, plus a
+//! small budget that all partitions share. Beyond that, readers get *slices*: parts of a block.
 
 use super::block::Block;
 use super::cache::{Cache, Key, Load};
@@ -32,19 +32,20 @@ const PAGE_GROWTH: u64 = 3;
 #[derive(Debug)]
 pub(super) struct CachedBlock {
     pub(super) block: Block,
-    /// How many blocks its reader gets ahead. It grows along a sequential read.
+    /// How many blocks are read ahead after this one. The number grows during a sequential read.
     ahead: usize,
-    /// Where the next slice begins. A slice without it could not be verified, and is empty.
+    /// Where the next slice begins. `None` for a whole block, and for a slice that could not be
+    /// verified and is therefore empty.
     next: Option<Mark>,
 }
 
 /// A node's access to the remote tier.
 #[derive(Debug, Default)]
 pub struct Remote {
-    /// With the runtime for downloads.
+    /// The store, and the runtime for downloads. `None` until the node has connected.
     link: Mutex<Option<(Store, Handle)>>,
     usage: Arc<Usage>,
-    /// Apart, so that records cannot crowd out the pages that lead to them.
+    /// Pages have their own cache, so that blocks cannot evict the pages that lead to them.
     pages: Arc<Cache<Manifest>>,
     blocks: Arc<Cache<CachedBlock>>,
     readers: Mutex<Readers>,
@@ -306,7 +307,8 @@ impl Source {
             transaction.last_offset >= offsets.start && transaction.first_offset < next
         });
         Ok(Batches {
-            // A slice would keep the whole block in memory, beyond the cache's limit.
+            // The bytes are copied: a reference would keep the whole block in memory, beyond the
+            // cache's limit.
             bytes: Bytes::copy_from_slice(&block.batches[taken]),
             aborted: aborted
                 .map(|transaction| (transaction.producer_id, transaction.first_offset))
@@ -324,7 +326,7 @@ impl Source {
             earned = earned.and_then(|bytes| bytes.checked_sub(entry.bytes));
             let limit = earned.map_or(SLOW_AHEAD_BYTES_MAX, |_| u64::MAX);
             if !cache.has(&self.key(&entry)) && cache.may_speculate(entry.length.into(), limit) {
-                // The reader meets an error when it gets there.
+                // An error is ignored here, because the reader gets it when it reaches this block.
                 let _ = self.block(&entry, (blocks * 4).min(READ_AHEAD_BLOCKS_MAX));
             }
             offsets.start = entry.end;

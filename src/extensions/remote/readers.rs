@@ -1,4 +1,4 @@
-//! How fast each partition's cold readers are, and where in a block they go on.
+//! Tracks how fast each partition's remote readers are, and where in a block they will continue.
 
 use super::cache::Key;
 use crate::limits::{MARKS_MAX, SLICE_IDLE_MS};
@@ -24,7 +24,7 @@ pub(super) struct Readers(HashMap<(TopicId, PartitionIndex), Trail>);
 #[derive(Debug)]
 pub(super) struct Trail {
     window: Instant,
-    /// In the previous window, and in this one.
+    /// The bytes served in the previous window, and in this one.
     served: [u64; 2],
     marks: VecDeque<(Key, Mark)>,
 }

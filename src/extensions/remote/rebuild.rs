@@ -23,8 +23,8 @@ struct Listed {
     bytes: u64,
 }
 
-/// A manifest without pages from the start of `needed`, up to a gap or the pointer's
-/// end. Fails if that is not all of `needed`. Blocks without timestamps count their age from `now`.
+/// Builds a manifest without index pages, from the start of `needed` up to a gap or the pointer's
+/// end. Fails if it does not cover `needed`. Blocks without timestamps age from `now`.
 pub async fn rebuild(
     objects: Objects<'_>,
     pointer: &Pointer,
@@ -144,7 +144,7 @@ async fn read(
     Ok(blocks)
 }
 
-/// Bytes that count twice could make up for lost ones.
+/// Whether any blocks overlap. Their bytes would count twice, and could hide the loss of others.
 fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges =
         Vec::from_iter(rounds.values().flatten().map(|block| (block.entry.start, block.entry.end)));
@@ -160,7 +160,7 @@ fn add(manifest: &mut Manifest, blocks: Vec<Summary>, bridges: bool) {
     extend(manifest, blocks, bridges);
 }
 
-/// Appends the blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
+/// Appends the blocks, and stops at a gap unless `bridges` is set. Repeated uploads may overlap.
 fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
     blocks.sort_dyn_by_key(|block| block.entry.start);
     for mut block in blocks {
@@ -174,7 +174,7 @@ fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
     }
 }
 
-/// `None` if the object is corrupt.
+/// Splits a data object into its blocks. Returns `None` if the object is corrupt.
 fn blocks_of(id: ObjectId, mut rest: Bytes, now: TimestampMs) -> Option<Vec<Summary>> {
     let mut blocks = Vec::<Summary>::new();
     let mut position = 0;

@@ -11,11 +11,12 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::remote_tier::Aborted;
 
-/// A truncated batch is completed if it is more than this part of the download.
+/// The rest of a truncated batch is downloaded if the batch is more than 1/N of the bytes read.
 const WASTE_DIVISOR: usize = 8;
 
-/// About `bytes` of batches from `from` on, and where the next begins. `None` if they cannot be
-/// verified, as after corruption or a gap in the offsets: the whole block then decides.
+/// Downloads about `bytes` of batches from `from` on, and says where the next batch begins. Returns
+/// `None` if they cannot be verified, as after corruption or a gap in the offsets. The caller then
+/// downloads the whole block.
 pub(super) async fn download(
     objects: Objects<'_>,
     entry: &Entry,

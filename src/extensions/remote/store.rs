@@ -66,7 +66,8 @@ impl Store {
         Self { bucket, options, usage, others: Arc::default() }
     }
 
-    /// For commands. `options` apply to the buckets of restored topics.
+    /// A store for commands that run outside a node. `options` apply to the buckets of restored
+    /// topics.
     pub fn standalone(bucket: Bucket, options: ConnectOptions) -> Self {
         Self::new(bucket, options, Arc::default())
     }
@@ -149,7 +150,7 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Reads a manifest or index page past the cache.
+    /// Reads a manifest or index page without using the cache.
     pub async fn page(
         &self,
         home: &Home,
@@ -198,7 +199,7 @@ impl Store {
         if let Some(first) = names.first().filter(|_| names.len() > SINGLE_LOOKUPS_MAX) {
             self.usage.count(|counts| counts.lists += 1);
             let mut listing = self.bucket.list_after(directory, first.trim_end_matches(".data"))?;
-            // If listings are refused, single requests do.
+            // If the listing fails, the remaining names are looked up one by one below.
             while !names.is_empty()
                 && let Ok(next) = self.timed(0, listing.try_next()).await
             {
