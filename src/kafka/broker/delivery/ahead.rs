@@ -21,7 +21,7 @@ impl Ahead {
         self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Charges a scan of `bytes`, and truncates it to the budget.
+    /// Counts a scan of `bytes` against the budget, and truncates the scan where the budget ends.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
         let count = scan.records.len();
         let mut delayed = 0;

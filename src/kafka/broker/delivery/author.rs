@@ -1,6 +1,7 @@
 //! The user who set up a group's dead letters. They are written with that user's rights.
 //!
-//! Those follow the ACLs and the stored memberships. A token's groups stay as they were at that login.
+//! The rights follow the current ACLs and stored group memberships. Groups that came from a login
+//! token stay as they were at that login.
 
 use purlin_base::types::version::{Feature, MetadataVersion};
 use purlin_metadata::Image;
@@ -13,10 +14,11 @@ use purlin_security::access::{
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// What was stored for a super user before `Feature::NamedAuthors`. They may have lost that status since.
+/// The author that was stored for a super user before `Feature::NamedAuthors`. That user may no
+/// longer be a super user.
 const UNNAMED: &str = "";
 
-/// Whether letters have only the rights of anonymous clients, by the text that is stored as their author.
+/// Whether the stored author `text` names nobody, so that letters have only anonymous rights.
 pub fn lacks_author(text: Option<&str>, version: MetadataVersion) -> bool {
     match text {
         None => true,
@@ -25,7 +27,7 @@ pub fn lacks_author(text: Option<&str>, version: MetadataVersion) -> bool {
     }
 }
 
-/// `None` where no ACL applies.
+/// The session whose rights the dead letters have, or `None` if no ACL applies to them.
 pub(crate) struct Author(Option<Session>);
 
 impl Author {
@@ -42,13 +44,14 @@ impl Author {
         }
     }
 
-    /// Letters without an author may have been set up by anybody, so they get anybody's rights.
+    /// The anonymous user. Letters without an author get its rights, since anybody may have set
+    /// them up.
     fn anybody() -> Self {
         Self(Some(Session::new(Principal::anonymous(), Ipv4Addr::UNSPECIFIED.into(), "".into())))
     }
 
-    /// The stored form: the address, a space and the user's name; or nothing. With a token's groups,
-    /// it is a JSON array of the three.
+    /// The stored form: the address, a space and the user's name, or an empty string without a
+    /// session. With a token's groups, it is a JSON array of the address, the name and the groups.
     pub(crate) fn encode(&self) -> String {
         let Some(Session { address, principal, groups, .. }) = &self.0 else {
             return String::new();
@@ -89,7 +92,7 @@ impl Author {
         let further = match image.topic_by_name(&letters.topic) {
             None => (letters.auto_create && !allows(Operation::Create, Resource::CLUSTER))
                 .then_some(Operation::Create),
-            // Letters are not validated, which is as good as turning validation off.
+            // Copied records skip schema validation, so this needs the right to turn it off.
             Some(topic) => Validation::of(image.state(), &topic.name)
                 .filter(|_| letters.copies_record)
                 .map(|_| Operation::AlterConfigs),

@@ -13,9 +13,11 @@ use std::collections::BTreeSet;
 use std::hash::Hasher as _;
 use std::ops::Range;
 
-/// A share-partition's secret for hashing keys, so that no producer can choose keys that crowd a table.
+/// A share-partition's secret for hashing keys, so that no producer can choose keys that crowd a
+/// table.
 pub(super) type KeySeed = [u8; 16];
 
+/// The batches that one read of the log returned, with their aborted transactions.
 #[derive(Clone)]
 pub struct Read {
     pub(super) bytes: Bytes,
@@ -29,7 +31,7 @@ pub(super) struct Parsed {
     pub(super) byte_ranges: Vec<Range<usize>>,
 }
 
-/// Delivery times that an operator may have to know of.
+/// What a scan noticed about delivery times that health findings may have to report.
 #[derive(Debug, Default)]
 pub(super) struct Remarks {
     pub(super) malformed_at: Option<Offset>,
@@ -78,7 +80,8 @@ impl Read {
         Ok(Parsed { batches, byte_ranges })
     }
 
-    /// The records from `from` on, which is where the read began. They have keys only with a seed.
+    /// Lists the deliverable records from offset `from` on, which is where the read began. Their
+    /// keys are hashed only if there is a `seed`.
     pub(super) fn scan(
         &self,
         from: Offset,
@@ -130,8 +133,8 @@ impl Read {
         Some(start..headers.last().unwrap_or(first).next_offset())
     }
 
-    /// Whether the name of the delay header appears in a batch outside `searched`. A batch that cannot be
-    /// unpacked is its consumer's to report.
+    /// Whether the name of the delay header appears in a batch outside `searched`. A batch that
+    /// cannot be unpacked is skipped, and its consumer reports the error.
     pub(super) fn has_delay_header(&self, searched: &Range<Offset>) -> bool {
         BatchIter::new(&self.bytes).flatten().any(|(header, bytes)| {
             let is_searched =

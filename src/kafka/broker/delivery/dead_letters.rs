@@ -42,7 +42,7 @@ struct Target {
 
 enum Progress {
     Made,
-    /// Until the next write to the store.
+    /// Nothing can be done until the next write to the store has ended.
     Waits,
     Done,
 }
@@ -54,7 +54,7 @@ impl From<Error> for Failure {
 }
 
 impl Queue {
-    /// Never returns.
+    /// Writes dead letters as they become due, and retries after failures. Never returns.
     pub(super) async fn write_dead_letters(&self, delivery: &Delivery) {
         let mut failing_since = None;
         let mut pause_ms = RETRY_MS;
@@ -131,6 +131,7 @@ impl Queue {
         }
     }
 
+    /// A deposit without letters, which only asks for the partition's high watermark.
     fn probe(&self, topic: TopicId, partition: PartitionIndex) -> Deposit {
         let source = self.source();
         let owner = (self.key.clone(), self.token);
@@ -165,7 +166,7 @@ impl Queue {
     async fn copy_records(&self, mut packer: Packer) -> Result<Packer, Error> {
         for _ in 0..READS_PER_TURN_MAX {
             let offsets = self.check_leader()?;
-            // Retention has deleted these.
+            // Retention has deleted the records below the log start, so their letters get no copy.
             packer.add_bare(offsets.log_start);
             let Some(next) = packer.next_offset() else { break };
             let isolation = if next < offsets.last_stable {

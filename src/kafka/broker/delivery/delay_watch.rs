@@ -1,8 +1,8 @@
-//! Whether a share-partition has delayed jobs. Pure.
+//! Detects whether a share-partition has delayed jobs. It does no I/O.
 //!
 //! To obey delays, a leader tracks every record on its own, which costs more than handing out whole
-//! batches. So unless the group sets the config, the leader starts with that at the first batch that
-//! has the header.
+//! batches. So unless the group sets the config, that tracking starts only at the first batch that
+//! has the delay header.
 //!
 //! Invariant: until then, no batch is offered to a member before it was searched for the header.
 
@@ -15,7 +15,7 @@ pub(super) struct DelayWatch {
     has_met_delay: bool,
     /// The latest run of batches without the header, so that none is decompressed for each fetch.
     plain: Range<Offset>,
-    /// Where the search without a fetch goes on.
+    /// The offset at which the background search, which runs without a fetch, continues.
     sampled: Offset,
 }
 
@@ -29,7 +29,7 @@ impl DelayWatch {
         settings.delays && (settings.has_delay_config || self.has_met_delay)
     }
 
-    /// If batches have to be searched, the offsets that need no search.
+    /// The offsets that are known to have no delay header, or `None` if no batch needs a search.
     pub(super) fn searched(&self, settings: &ShareSettings) -> Option<Range<Offset>> {
         (settings.delays && !self.reads_times(settings)).then(|| self.plain.clone())
     }
@@ -47,8 +47,8 @@ impl DelayWatch {
         };
     }
 
-    /// Where to search next without a fetch, at `earliest` or later. Offsets below `end` that are not
-    /// reported to [`Self::note_sampled`] are left to the fetches.
+    /// Where to search next without a fetch, at `earliest` or later. Offsets below `end` that are
+    /// not reported to [`Self::note_sampled`] are left to the fetches.
     pub(super) fn next_sample(&mut self, earliest: Offset, end: Offset) -> Offset {
         std::mem::replace(&mut self.sampled, end).max(earliest).max(self.plain.end)
     }

@@ -3,8 +3,9 @@
 //! The search and the append happen under one lock per source, and in one leader epoch. The search
 //! covers the uncommitted end of the log too, so a repeated or late call appends nothing.
 //!
-//! Between the two, the store confirms that the letters are still due here. So none of them is in
-//! another topic, and none was deleted before the search: that needs its record to be finished.
+//! Between the search and the append, the store confirms that the letters are still due in this
+//! topic. So none of them is in another topic, and none was deleted before the search, because a
+//! letter may be deleted only once its record is finished.
 
 use super::letter::Source;
 use super::state::is_missing;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, timeout_at};
 /// Bytes of a dead-letter partition that one call searches for earlier copies.
 const DEAD_LETTER_SCAN_BYTES_MAX: usize = 16 << 20;
 
+/// A request to the leader of a dead-letter partition to append the letters that it lacks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Deposit {
     pub(super) source: Source,
@@ -36,12 +38,14 @@ pub(super) struct Deposit {
     pub(super) partition: PartitionIndex,
     /// Where to begin the search. `None` only asks for the high watermark.
     pub(super) from: Option<Offset>,
-    /// The source is leaving this partition, and relies on the letters that are not found.
+    /// Whether this is the source's last search here. Letters that it misses will be written
+    /// elsewhere.
     pub(super) is_last: bool,
     /// One batch of letters, or none.
     pub(super) batch: Bytes,
 }
 
+/// The response to a `Deposit`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Deposited {
     /// The source's replicated letters: all from the search's start up to `searched_to`, and those
@@ -57,9 +61,9 @@ pub(super) struct Deposited {
 /// Why dead letters were not written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Failure {
-    /// It may pass by itself.
+    /// The cause may go away by itself.
     Transient(String),
-    /// It needs an operator.
+    /// An operator has to remove the cause.
     Refused(String),
 }
 
@@ -206,7 +210,7 @@ async fn search(
         };
         let found = match timeout_at(until, partition.tiered().read_loaded(request)).await {
             Ok(found) => found?,
-            // The download goes on, for the next call.
+            // The download continues in the background, so the next call can use it.
             Err(_) if bytes_read > 0 => break,
             Err(_) => return Err(Error::Downloading.into()),
         };

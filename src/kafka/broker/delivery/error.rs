@@ -6,7 +6,7 @@ use purlin_base::protocol::records::BatchError;
 use purlin_coordinator::share::StateError;
 use purlin_replication::partition;
 
-/// By what the caller does next.
+/// The errors of a share-partition, divided by what the caller should do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     /// Refresh the metadata.

@@ -1,4 +1,5 @@
-//! What threatens a share-partition's records: retention, the bucket, and mistaken delivery times. Pure.
+//! Tracks what threatens a share-partition's records: retention, an unreadable bucket, and mistaken
+//! delivery times. It does no I/O.
 
 use super::batches::Remarks;
 use purlin_admin_api::queues::Waits;
@@ -18,12 +19,12 @@ pub(super) struct Backlog {
 
 #[derive(Debug, Default)]
 pub(super) struct Hazards {
-    /// With the monotonic time.
+    /// The latest offset with a malformed delivery time, and the monotonic time when it was seen.
     malformed: Option<(Offset, i64)>,
     unreadable: Option<String>,
     longest_delay: Option<(i64, Offset)>,
     risk: Option<String>,
-    /// With those of earlier leaders.
+    /// The records that were deleted while unfinished, including those under earlier leaders.
     expired: Expired,
     /// Of this leader's expired records, how many were counted, and how many logged.
     counted: u64,
@@ -61,7 +62,8 @@ impl Hazards {
         self.counted - std::mem::replace(&mut self.logged, self.counted)
     }
 
-    /// Warns from three quarters of a limit on.
+    /// Notes a risk if a job is delayed beyond retention, or the backlog exceeds three quarters of
+    /// a retention limit.
     pub(super) fn assess(&mut self, config: &TopicConfig, backlog: &Backlog) {
         let oldest = backlog.oldest;
         self.longest_delay.take_if(|(_, offset)| *offset < oldest);

@@ -1,8 +1,8 @@
 //! Keeps a dead letter in its topic until its record is stored as finished (decision 070).
 //!
-//! A replica notes its high watermark, and then asks every shard of the store for its marks. A letter
-//! below that watermark was written under a stored mark, so it is *settled* unless a mark still
-//! covers it. It then stays settled, which makes a late response as safe as a fresh one.
+//! A replica notes its high watermark, and then asks every shard of the store for its marks. A
+//! letter below that watermark was written under a stored mark, so it is *settled* unless a mark
+//! still covers it. It then stays settled, which makes a late response as safe as a fresh one.
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;
@@ -20,13 +20,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How often a node finds out which dead letters may be deleted.
 const HOLDS_MS: u64 = 5_000;
-/// How long it waits for the store, or for the current metadata.
+/// How long the node waits for the store, or for the current metadata.
 const HOLDS_CALL_MS: u64 = 4_000;
 
 /// The topics that may have dead letters. No other topic's deletions depend on the store.
 pub struct DeadLetterTopics<'a> {
     image: &'a Image,
-    /// Finds the topics whose flag was removed. `None` until a share group has existed.
+    /// The dead-letter prefix, which also finds topics whose flag was removed. It is `None` until a
+    /// share group has existed.
     prefix: Option<String>,
 }
 
@@ -52,7 +53,7 @@ impl<'a> DeadLetterTopics<'a> {
 }
 
 impl Delivery {
-    /// Never returns.
+    /// Periodically updates the offsets below which dead letters may be deleted. Never returns.
     pub(super) async fn keep_settling(&self) {
         let interval_ms = self.host.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
         loop {
@@ -88,7 +89,8 @@ impl Delivery {
         DeadLetterTopics::of(image, self.host.node, &self.host.statics)
     }
 
-    /// Brings their settled offsets up to date. After a failure they stay where they are.
+    /// Updates the settled offsets of `partitions`. After a failure, the offsets stay where they
+    /// are.
     async fn settle(&self, partitions: Vec<Arc<Partition>>) -> Option<()> {
         let image = self.host.metadata.image();
         let topics = self.dead_letter_topics(&image);
@@ -102,7 +104,7 @@ impl Delivery {
             return Some(());
         }
         if image.topic_by_name(SHARE_STATE_TOPIC).is_none() {
-            // It may exist by now.
+            // The local metadata may lag, and the share state topic may exist by now.
             self.current_image().await.ok()?;
         }
         let shards = self.host.coordinators.shares().holds().await?;

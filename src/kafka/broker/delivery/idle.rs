@@ -1,5 +1,7 @@
-//! Queues that nobody reads stay loaded for their figures, but only while there is capacity. The
-//! store has their state, so the next fetch loads them as it would after a change of leader.
+//! Unloads idle queues.
+//!
+//! A queue that nobody reads stays loaded for its metrics, but only while there is capacity. The
+//! store has its state, so the next fetch loads it as it would after a change of leader.
 
 use super::queue::Queue;
 use super::{Delivery, Error};
@@ -11,13 +13,14 @@ use purlin_base::ordered::SortDyn as _;
 const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
 
 impl Delivery {
-    /// The number of loaded queues from which idle ones make way.
+    /// The number of loaded queues beyond which idle ones are unloaded.
     pub(super) fn kept_queues_max(&self) -> usize {
         let count = self.host.config.memory_budget().bytes() / BUDGET_BYTES_PER_IDLE_QUEUE;
         count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
     }
 
-    /// Those without a warning and with the least backlog go first, since their figures matter least.
+    /// Unloads the surplus of idle queues. Those without a retention risk and with the least
+    /// backlog go first, since their metrics matter least.
     pub(super) fn unload_idle(&self) {
         let queues = self.all();
         let surplus = queues.len().saturating_sub(self.kept_queues_max());
@@ -38,8 +41,8 @@ impl Delivery {
 }
 
 impl Queue {
-    /// Whether retention threatens it, and its backlog. `None` while it has readers, locks, dead letters,
-    /// acknowledgements or unwritten state to see to.
+    /// Whether retention threatens the queue, and its backlog. Returns `None` while the queue has
+    /// readers, locks, dead letters, pending acknowledgements or unwritten state.
     fn importance_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
         if inner

@@ -15,14 +15,15 @@ use std::time::Duration;
 /// Bytes that a node reads in one refresh, for all of its queues.
 const BYTES_MAX: usize = 8 << 20;
 
-/// How far the search for a first delayed job may fall behind the log's end. A busier queue is only sampled.
+/// How far the search for a first delayed job may fall behind the log's end. A busier queue is only
+/// sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
 
 fn unread_ahead(inner: &Inner, _: &Take) -> Option<Range<Offset>> {
     inner.state.unread_ahead().filter(|offsets| offsets.start < inner.readable_end())
 }
 
-/// One refresh of a node's queues.
+/// The background reads of one refresh of a node's queues, which share a budget of bytes.
 pub(super) struct Inspection<'a> {
     memory: &'a WaitingMemory,
     bytes: usize,
@@ -37,7 +38,8 @@ impl<'a> Inspection<'a> {
         self.bytes >= BYTES_MAX
     }
 
-    /// Ignores failed reads, which a fetch reports.
+    /// Runs the background reads of one queue. Failed reads are ignored, since a fetch reports
+    /// them.
     pub(super) async fn inspect(&mut self, queue: &Queue, is_compacted: bool) {
         if !self.is_spent() {
             let _ = self.find_first_delay(queue).await;
@@ -105,7 +107,8 @@ impl<'a> Inspection<'a> {
         Ok(())
     }
 
-    /// Looks for a few waiting jobs in a compacted log. A removed one is counted, and frees its key.
+    /// Checks that a few waiting jobs are still in a compacted log. A job that compaction removed
+    /// is counted as expired, and no longer blocks its key.
     async fn verify(&mut self, queue: &Queue, round: Round) -> Result<(), Error> {
         let compactions = queue.partition.compaction().runs();
         let Some(offset) = queue.lock().state.next_to_verify(round, compactions) else {

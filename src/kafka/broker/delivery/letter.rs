@@ -16,7 +16,7 @@ const OFFSET: &str = "__dlq.errors.offset";
 const GROUP: &str = "__dlq.errors.group";
 const DELIVERY_COUNT: &str = "__dlq.errors.delivery.count";
 const MESSAGE: &str = "__dlq.errors.message";
-/// Not in Kafka. It tells the source from a later topic of the same name.
+/// This header is not in Kafka. It distinguishes the source from a later topic of the same name.
 const TOPIC_ID: &str = "__dlq.errors.topic.id";
 
 /// A header, not in Kafka, that only some letters have.

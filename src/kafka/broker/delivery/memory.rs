@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// Unfinished records that one share-partition tracks. Its stored state has at most twice as many
 /// ranges.
 const TRACKED_RECORDS_MAX: i64 = 1_500_000;
-/// The same without free memory.
+/// The records that a share-partition may track even if the node has no free memory.
 const TRACKED_RECORDS_MIN: i64 = 16_000;
 /// The memory that a waiting record is charged.
 const WAITING_RECORD_BYTES: usize = 64;
@@ -29,7 +29,8 @@ impl WaitingMemory {
         self.records.load(Ordering::Relaxed) as usize * WAITING_RECORD_BYTES
     }
 
-    /// Whether jobs that no fetch has asked for may be read. Most of the memory is kept for fetches.
+    /// Whether jobs that no fetch has asked for may be read. Most of the memory is kept for
+    /// fetches.
     pub(super) fn has_spare(&self) -> bool {
         self.records.load(Ordering::Relaxed) < self.records_max / 4
     }
@@ -39,7 +40,7 @@ impl WaitingMemory {
     }
 }
 
-/// One share-partition's part.
+/// One share-partition's part of the `WaitingMemory`, which is returned on drop.
 #[derive(Debug)]
 pub(super) struct Account {
     memory: Arc<WaitingMemory>,
@@ -54,7 +55,8 @@ impl Account {
         }
     }
 
-    /// It leaves a quarter of what it could take to those that come later.
+    /// The most records that this share-partition may track. A quarter of the memory that the
+    /// others do not use is left for later share-partitions.
     pub(super) fn records_max(&self) -> i64 {
         let others = self.memory.records.load(Ordering::Relaxed) - self.records;
         ((self.memory.records_max - others) / 4 * 3).clamp(TRACKED_RECORDS_MIN, TRACKED_RECORDS_MAX)

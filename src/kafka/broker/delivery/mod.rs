@@ -1,15 +1,19 @@
 //! Delivers a partition's records to the members of share groups (KIP-932).
 //!
-//! [`state`] decides about one share-partition. A `Queue` is its shell on the leader: `read` feeds
-//! it batches, `store` keeps the coordinator's copy current, and `dead_letters` sends what is given
-//! up to `deposit`, on the dead-letter partition's leader. `holds` keeps a letter from deletion while
-//! a search may need it. `sessions` knows the members, and `inspection` reads the log without them.
+//! [`state`] makes the decisions for one share-partition, and a `Queue` does its I/O on the leader.
+//! The *store* is the share coordinator, which persists that state.
+//!
+//! `read` offers batches to the state, and `store` keeps the coordinator's copy current.
+//! `dead_letters` sends the records that are given up to `deposit`, on the dead-letter partition's
+//! leader. `holds` keeps a letter from deletion while a search may need it. `sessions` tracks the
+//! members, and `inspection` reads the log without a fetch.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
-//! - An acknowledgement is confirmed only once it is stored. With key order or a receipt, so is a lock.
-//! - A fetch gets records only if the store accepted the token after the fetch arrived. So a deposed
-//!   leader cannot deliver what its successor has confirmed as accepted.
+//! - An acknowledgement is confirmed only once it is stored. With key order or a receipt, so is a
+//!   lock.
+//! - A fetch gets records only if the store accepted the token after the fetch arrived. So a
+//!   deposed leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
 mod ahead;
@@ -81,18 +85,19 @@ type Retired = BTreeMap<[String; 2], Totals>;
 #[derive(Debug)]
 pub struct Delivery {
     host: Arc<Handles>,
-    /// Heartbeats share the connections, so deposits must leave capacity for them.
+    /// Limits the deposits in flight to other nodes, because heartbeats share those connections.
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// With ACLs, the last quarter of the queue slots, of which each user gets a fifth.
     last_slots: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
     clients_stop: OnceLock<Shutdown>,
-    /// Kept while another queue of the same group and topic is open, so that their sum never falls.
+    /// The totals of closed queues. They are kept while another queue of the same group and topic
+    /// is open, so that the sum never falls.
     retired: Arc<Mutex<Retired>>,
     /// When the store last refused something for lack of space, on the monotonic clock.
     store_full_at_ms: Mutex<Option<i64>>,
-    /// The same for pages of a job index.
+    /// When the store last refused pages of a job index for lack of space.
     index_full_at_ms: Mutex<Option<i64>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
@@ -113,7 +118,7 @@ fn is_over(slot: &Slot) -> bool {
 }
 
 impl Delivery {
-    /// [`Self::oversee`] has to run beside it.
+    /// Creates the service. The caller must also run [`Self::oversee`].
     pub fn new(host: Arc<Handles>) -> Arc<Self> {
         let budget = host.config.memory_budget();
         let bytes = budget.share(Pool::DECODING);
@@ -187,7 +192,7 @@ impl Delivery {
         drop(queues);
         let this = Arc::clone(self);
         let key = key.clone();
-        // In a task of its own, so that the load outlives the request that began it.
+        // The load has a task of its own, so that it outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
             let _permit = permit;
             let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
@@ -201,6 +206,7 @@ impl Delivery {
         Ok(slot)
     }
 
+    /// The per-user limit on queue slots, once three quarters of the slots are taken.
     fn contested_slots(&self, queues: usize) -> Option<&Turns> {
         self.last_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
     }
@@ -210,7 +216,7 @@ impl Delivery {
         self.contested_slots(self.queues.lock().len()).is_some()
     }
 
-    /// The bytes in use.
+    /// The bytes that delivery uses of each of its memory pools.
     pub fn memory(&self) -> [(Pool, usize); 2] {
         let batches = self.host.config.memory_budget().share(Pool::JOB_BATCHES);
         [
@@ -239,7 +245,8 @@ impl Delivery {
 
     /// Releases a member's records in all partitions, also in those that left its session.
     fn release_all(&self, group: &Arc<str>, owner: Owner) {
-        // The members of a node that stops are still at work.
+        // The connections close because this node stops, so the members still work on their
+        // records.
         if !self.clients_stop.get().is_some_and(Shutdown::has_begun) {
             self.of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
         }

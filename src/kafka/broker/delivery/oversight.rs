@@ -1,5 +1,5 @@
-//! Work that no client asks for: loading the share-partitions that this node has come to lead, so
-//! that their dead letters get written, and keeping the figures current.
+//! Background work: loads the share-partitions that this node has come to lead, so that their dead
+//! letters get written, and keeps their metrics and findings current.
 
 use super::hazards::Backlog;
 use super::inspection::Inspection;
@@ -31,7 +31,7 @@ const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
 const STORE_FULL_REPORT_MS: i64 = 60_000;
 
 impl Delivery {
-    /// Runs until the node stops.
+    /// Discovers share-partitions, refreshes the queues and reports backlogs, until the node stops.
     pub fn oversee(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(self.oversee_unboxed())
     }
@@ -52,7 +52,7 @@ impl Delivery {
                 self.forget_retired();
                 let mut queues = self.all();
                 let mut inspection = Inspection::new(&self.waiting_memory);
-                // Those that the last inspection had no bytes left for come first.
+                // Start with the queues that the last inspection had no budget left for.
                 first = first.checked_rem(queues.len()).unwrap_or(0);
                 queues.rotate_left(first);
                 for queue in queues {
@@ -104,8 +104,8 @@ impl Delivery {
         }
         listed.sort_dyn_by_key(|one| !one.has_archiving);
         let free_slots = self.kept_queues_max().saturating_sub(self.queues.lock().len());
-        // The others take turns beyond the free slots, so that one with a backlog displaces one
-        // without.
+        // Share-partitions beyond the free slots are loaded in turns, so that one with a backlog
+        // can displace one without.
         let sure =
             free_slots.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
         let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
@@ -145,7 +145,7 @@ impl Delivery {
         };
         let remote_bytes =
             topic.bounds(queue.key.partition).pointer().map_or(0, |pointer| pointer.bytes);
-        // An estimate, by the share of the offsets.
+        // The backlog's bytes are estimated from its share of the offsets.
         let part = offsets.log_end.since(oldest) as f64
             / offsets.log_end.since(offsets.log_start).max(1) as f64;
         let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
@@ -191,7 +191,7 @@ impl Delivery {
         self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
-    /// The same for pages of a job index.
+    /// Whether the store has recently refused pages of a job index for lack of space.
     pub fn is_index_full(&self) -> bool {
         let now_ms = self.host.clock.monotonic_ms();
         self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
@@ -204,7 +204,7 @@ impl Delivery {
 }
 
 impl Queue {
-    /// Its group and topic.
+    /// The queue's group and topic, which label its metrics.
     pub(super) fn labels(&self) -> [String; 2] {
         [self.key.group.to_string(), self.partition.topic_partition().topic.to_string()]
     }
@@ -225,7 +225,8 @@ impl Queue {
         };
         let is_remote = self.partition.tiered().is_remote(offset);
         let now_ms = self.clock.monotonic_ms();
-        // An idle group follows retention, and would otherwise download every block on its way out.
+        // An idle group's oldest record moves with retention. Without this pause, every remote
+        // block would be downloaded just before its deletion.
         let is_recent =
             self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
         if is_remote && is_recent {

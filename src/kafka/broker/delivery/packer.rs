@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 /// Bytes of dead letters in one call, unless a single one is larger.
 const DEAD_LETTER_CALL_BYTES: usize = 1 << 20;
 
-/// The leader of the dead-letter partition sets the time.
+/// A placeholder timestamp. The leader of the dead-letter partition sets the real one.
 const NO_TIME: TimestampMs = TimestampMs(0);
 
 pub(super) struct Packer {
@@ -86,7 +86,8 @@ impl Packer {
         }
     }
 
-    /// Adds the letters up to the end of a read. A record that compaction has removed still gets one.
+    /// Adds the letters up to the end of a read. A record that compaction has removed still gets
+    /// one.
     pub(super) fn add_copies(
         &mut self,
         read: &Read,
@@ -116,7 +117,7 @@ impl Packer {
         Ok(())
     }
 
-    /// Empty if there is no letter.
+    /// Returns the batch, which is empty if there is no letter.
     pub(super) fn build(self) -> Bytes {
         if self.batch.is_empty() { self.compressed.unwrap_or_default() } else { self.batch.build() }
     }

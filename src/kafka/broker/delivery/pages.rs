@@ -1,4 +1,4 @@
-//! The bytes of a page of the job index. FORMAT.md has the layout.
+//! Encodes and decodes a page of the job index. FORMAT.md has the layout.
 
 use super::batches::KeySeed;
 use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, Seen};
@@ -15,7 +15,8 @@ const FLAG_BITS: u32 = 2;
 pub(super) struct Stamp {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) seed: KeySeed,
-    /// In milliseconds, with its job's offset. A successor compares it with the retention.
+    /// The longest delay in milliseconds, and its job's offset. A later leader compares it with the
+    /// retention.
     pub(super) longest_delay: Option<(i64, Offset)>,
 }
 
@@ -123,8 +124,9 @@ fn parse(stored: &IndexPage) -> Option<(Page, Stamp)> {
     Some((Page { first: stored.first, contents, jobs }, stamp))
 }
 
-/// Empty if the page is malformed, has another seed, or reaches beyond the end of its writer's epoch.
-/// In the last case the log has lost its jobs, and other records may have their offsets.
+/// Decodes a page. The result is empty if the page is malformed, has another seed, or reaches
+/// beyond the end of its writer's epoch. In the last case the log has lost the page's jobs, and
+/// other records may have their offsets.
 pub(super) fn decode(
     stored: &IndexPage,
     seed: KeySeed,

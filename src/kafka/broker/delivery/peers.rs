@@ -21,7 +21,8 @@ const DEPOSIT_LIMIT: Duration = Duration::from_millis(DEAD_LETTER_CALL_MS);
 #[derive(Debug, Serialize, Deserialize)]
 enum Call {
     Deposit(Deposit, Reply<Result<Deposited, Failure>>),
-    /// Replaced by `FiguresWithWaits`. It keeps its index, and is declined.
+    /// This call was replaced by `FiguresWithWaits` and is declined. It stays so that the variants
+    /// keep their indexes on the wire.
     Figures(Reply<Vec<QueueFigures>>),
     FiguresWithWaits(Reply<Vec<(Waits, QueueFigures)>>),
 }

@@ -1,4 +1,4 @@
-//! One loaded share-partition: its state machine behind a lock, and those who wait for it.
+//! One loaded share-partition: its state machine behind a lock, and the requests that wait for it.
 
 use super::ahead::Ahead;
 use super::batches::KeySeed;
@@ -24,7 +24,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 /// Pause after the bucket failed a search for a group's first offset.
 const SEARCH_RETRY_MS: u64 = 2_000;
 
-/// Gets the outcome of the next call to the store.
+/// A channel through which a request learns the outcome of the next call to the store.
 pub(super) type Ticket = oneshot::Sender<Result<(), Error>>;
 
 /// One group's delivery from one partition, while this node leads it without a break.
@@ -40,10 +40,11 @@ pub(crate) struct Queue {
     pub(super) decoders: Arc<Semaphore>,
     metadata: purlin_metadata::Handle,
     retired: Arc<Mutex<Retired>>,
-    /// Its poison fences the queue, because a change may be half done.
+    /// The state. If this mutex is poisoned, the queue is fenced, because a change may be half
+    /// done.
     inner: std::sync::Mutex<Inner>,
     is_closed: AtomicBool,
-    /// It had no ready record at some time since the last report of backlogs.
+    /// Whether the queue had no ready record at some time since the last report of backlogs.
     pub(super) was_idle: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
     pub(super) turn: tokio::sync::Mutex<read::Reader>,
@@ -60,22 +61,23 @@ pub(crate) struct Queue {
 pub(super) struct Inner {
     pub(super) state: SharePartition,
     pub(super) settings: ShareSettings,
-    /// The metadata that `settings` are from; `None` to read them again.
+    /// The applied count of the metadata that `settings` came from. `None` makes them be read
+    /// again.
     pub(super) applied_count: Option<u64>,
-    /// As of the last [`Queue::current`].
+    /// The partition's offsets as of the last [`Queue::current`].
     pub(super) offsets: Offsets,
-    /// At most one per client connection.
+    /// The requests that wait for the next call to the store, at most one per client connection.
     pub(super) tickets: Vec<Ticket>,
     /// When the latest successful call to the store began.
     pub(super) confirmed_at: Instant,
-    /// When a reader without a session last asked.
+    /// When a reader without a session last fetched.
     pub(super) polled_at: Option<Instant>,
     pub(super) closed: Option<Error>,
     /// The oldest unfinished offset when it was last read, and its batch's timestamp.
     pub(super) oldest: Option<(Offset, TimestampMs)>,
     /// When `oldest` was last read from the bucket, unless a fetch has read since.
     pub(super) oldest_downloaded_at_ms: Option<i64>,
-    /// Why dead letters wait.
+    /// Why dead letters cannot be written, for the health report.
     pub(super) problem: Option<String>,
     pub(super) hazards: Hazards,
     pub(super) delay_watch: DelayWatch,
@@ -102,7 +104,7 @@ impl Inner {
     }
 
     pub(super) fn ticket(&mut self) -> oneshot::Receiver<Result<(), Error>> {
-        // Clients that left while the store was down.
+        // Drop the tickets of clients that left while the store was down.
         if self.tickets.len() == self.tickets.capacity() {
             self.tickets.retain(|ticket| !ticket.is_closed());
         }
@@ -133,7 +135,7 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Polic
     }
 }
 
-/// Whether a mirror or a restore writes the topic. Its jobs are not yet this cluster's to give up.
+/// Whether a mirror or a restore writes the topic. This cluster must not give up its jobs yet.
 pub(super) fn is_being_copied(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().mirror_refusal(topic.as_str()).is_some() || image.running_restore(topic).is_some()
@@ -165,7 +167,7 @@ async fn first_offset(
             OffsetSpec::Timestamp(TimestampMs(now.0.saturating_sub(ms).max(0)))
         }
     };
-    // First, so that a record that arrives during the search is not skipped.
+    // Read the end first, so that a record that arrives during the search is not skipped.
     let end = partition.list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
     let may_download = matches!(spec, OffsetSpec::Timestamp(_))
         && partition.tiered().is_remote(partition.led_offsets(epoch)?.log_start);
@@ -178,7 +180,8 @@ async fn first_offset(
         tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
     }
     let mut found = found?.offset;
-    // The partition was down or has failed over, and its later jobs are newer than the group.
+    // The leader epoch has changed since the group subscribed. Jobs of later epochs are newer than
+    // the group, so they must not be skipped.
     if let Some(initial) = initial.filter(|initial| *initial < epoch && spec == OffsetSpec::Latest)
     {
         found = found.min(partition.epoch_end_offset(epoch, initial)?.1);
@@ -333,7 +336,8 @@ impl Queue {
             |offsets| {
                 match offsets.leader_epoch.0 - known {
                     0 => {}
-                    // Nobody led in between, as when a follower is removed, so the locks stay valid.
+                    // Nobody led in between, as when a follower is removed, so the locks stay
+                    // valid.
                     1 => drop(self.leader_epoch.fetch_max(known + 1, Ordering::AcqRel)),
                     _ => return Err(Error::NotLeader),
                 }
@@ -378,7 +382,7 @@ impl Queue {
         Ok(inner)
     }
 
-    /// Makes `wake` ring when there may be records.
+    /// Registers a waiting fetch, so that `wake` is notified when there may be records.
     pub(crate) fn wait_with(&self, wake: &Arc<Notify>) -> Waiting {
         Waiting::new(Arc::clone(&self.waiters), Arc::clone(&self.partition), Arc::clone(wake))
     }

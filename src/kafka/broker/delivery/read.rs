@@ -40,17 +40,17 @@ pub(crate) struct Taken {
     pub(crate) batches: Bytes,
     pub(crate) acquired: Vec<Acquired>,
     pub(crate) records: i64,
-    /// The response must have no other records.
+    /// Whether the response must have no other records, because this is a record's last attempt.
     pub(crate) is_alone: bool,
-    /// The turn ended before the deliverable records did.
+    /// Whether the turn ended while deliverable records were left.
     pub(crate) has_more: bool,
-    /// It has no records, because the next ones are on their way from the bucket.
+    /// Whether the fetch got no records because the next ones are being downloaded from the bucket.
     pub(crate) is_downloading: bool,
-    /// See [`Queue::hand_over`].
+    /// Reports when the records' locks are stored. [`Queue::hand_over`] waits for it.
     locks_stored: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
-/// What one fetch leaves to the next.
+/// The read state of a queue that one fetch leaves to the next.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) sizes: Sizes,
@@ -58,7 +58,7 @@ pub(super) struct Reader {
     pub(super) ahead: Ahead,
 }
 
-/// One fetch's turn at the log.
+/// The state of one fetch while it has the exclusive turn to read the queue's log.
 struct Fetch<'a> {
     take: Take,
     limits: Limits<'a>,
@@ -102,7 +102,7 @@ fn wanted(inner: &Inner, take: &Take) -> Option<Range<Offset>> {
 }
 
 impl Queue {
-    /// The first offset that a fetch would read now.
+    /// The first offset that a fetch would read now, with the isolation and the readable end.
     pub(super) fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
         let inner = self.current()?;
         let any = Take::probe();
@@ -117,7 +117,7 @@ impl Queue {
         Ok(has_records)
     }
 
-    /// Whether it has had ready records ever since the last call.
+    /// Whether the queue has had ready records ever since the last call.
     pub(super) fn has_backlog(&self) -> bool {
         let has_records = self.has_records() == Ok(true);
         !self.was_idle.swap(!has_records, Ordering::Relaxed) && has_records
@@ -193,14 +193,16 @@ impl Queue {
             && limits.batch.refused().is_none()
             && let Some(local_start) = self.end_of_remote_jobs(&fetch.take).await
         {
-            // Only health reports the bucket's error, since a member would give up on the partition.
+            // Skip to the local jobs. Only the health report shows the bucket's error, since a
+            // member that saw it would give up on the partition.
             self.lock().state.pass_over(&mut fetch.take, local_start);
             has_more = self.gather(&mut fetch).await;
         }
         let Fetch { take, mut chunks, .. } = fetch;
         let locks_stored = {
             let mut inner = self.lock();
-            // The store's task sleeps no longer than its checks are apart.
+            // The store's task wakes at least every `CHECK_MS`, so only an earlier deadline must
+            // wake it.
             let soon_ms = self.clock.monotonic_ms() + CHECK_MS.cast_signed();
             let must_wait = inner.state.end(&take);
             if must_wait
@@ -224,7 +226,8 @@ impl Queue {
         })
     }
 
-    /// One turn of scans and reads. Returns whether another may bring more. Fails only without records.
+    /// Runs one turn of scans and reads, and returns whether another may bring more records. It
+    /// fails only if it has acquired none.
     async fn gather(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { take, limits, reader, .. } = fetch;
         // Records that are ready do not wait for later ones that cannot be read.
@@ -261,8 +264,8 @@ impl Queue {
         (next < start && start <= fresh).then_some(start)
     }
 
-    /// Waits until the locks of key order and of receipts are stored. After an error, the records are
-    /// free again and must not be sent.
+    /// Waits until the locks of key order and of receipts are stored. After an error, the records
+    /// are free again and must not be sent.
     pub(crate) async fn hand_over(&self, owner: Owner, taken: &mut Taken) -> Result<(), Error> {
         let Some(ticket) = taken.locks_stored.take() else { return Ok(()) };
         let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(ticket)).await;
@@ -273,7 +276,8 @@ impl Queue {
     }
 
     /// Reads keys and delivery times for as long as `unread` names offsets. `admit` sees each scan
-    /// and its bytes first, and says whether to go on. Returns whether its turn ended first.
+    /// and its size first, and says whether to continue. Returns whether it stopped while `unread`
+    /// may still name offsets.
     pub(super) async fn scan(
         &self,
         take: &Take,
@@ -332,11 +336,12 @@ impl Queue {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);
         }
-        // The end of a download wakes the fetch. A member takes an empty response for a recovery.
+        // The end of a download wakes the fetch. A failed download is returned as an error, because
+        // a member would take an empty response for a recovery.
         Ok(self.partition.tiers.check_download(offset)?)
     }
 
-    /// One read. Returns whether another may bring more.
+    /// Reads once and acquires records. Returns whether another read may bring more.
     async fn take_more(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { take, limits, reader, chunks } = fetch;
         let (offsets, isolation) = {
@@ -400,8 +405,8 @@ impl Queue {
         Ok(has_more)
     }
 
-    /// Searches batches for the queue's first delayed job. Returns whether they have it; from then on,
-    /// no record is delivered before its delivery time was read.
+    /// Searches batches for the queue's first delayed job. Returns whether they have it; from then
+    /// on, no record is delivered before its delivery time was read.
     pub(super) async fn meets_delay(&self, read: &Read) -> Result<bool, Error> {
         let searched = {
             let inner = self.lock();
@@ -425,13 +430,15 @@ impl Queue {
         Ok(true)
     }
 
-    /// Finishes the records that compaction has removed from these batches since a fetch passed them.
-    /// librdkafka does not acknowledge a delivery without any record, so its key would stay locked.
+    /// Finishes the records that compaction has removed from these batches since a fetch passed
+    /// them. librdkafka does not acknowledge a delivery without any record, so its key would stay
+    /// locked.
     async fn drop_compacted(&self, read: &Read, from: Offset) -> Result<(), Error> {
         if !self.lock().state.has_passed(from) || !read.has_holes() {
             return Ok(());
         }
-        // All of the first batch, since it may be kept for later fetches. Aborted records count as present.
+        // Scan all of the first batch, since it may be cached for later fetches. Aborted records
+        // count as present.
         let from = BatchHeader::parse(&read.bytes)?.base_offset;
         let read = Read::new(read.bytes.clone(), None);
         let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
@@ -439,6 +446,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Reduces `batch` to the offsets in `part`, and caches it unpacked for later fetches.
     async fn trim(
         &self,
         batch: &Bytes,

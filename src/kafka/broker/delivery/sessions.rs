@@ -46,7 +46,7 @@ pub(crate) struct Member {
     /// A reopened session keeps the owner, and so its records.
     pub(crate) owner: Owner,
     session_id: u64,
-    /// The request ends the session.
+    /// Whether the request ends the session.
     pub(crate) is_closing: bool,
     /// The partitions to fetch, each with whether it is new to the session. Their order rotates.
     pub(crate) partitions: Vec<(PartitionId, bool)>,
@@ -97,7 +97,8 @@ pub(super) struct Sessions {
 pub(crate) struct Connection(OnceLock<(Arc<Delivery>, u64)>);
 
 impl Connection {
-    /// Whether closing it would take a job from a member.
+    /// Whether a member of this connection holds a lock, which closing the connection would
+    /// release.
     pub(crate) fn has_locks(&self) -> bool {
         let Some((delivery, id)) = self.0.get() else { return false };
         let sessions = delivery.sessions.lock();

@@ -31,7 +31,7 @@ enum Step {
 impl Queue {
     /// Runs until the queue has to close, and returns why.
     pub(super) async fn keep_stored(&self, delivery: &Delivery) -> Error {
-        // The load may have written the first.
+        // Sequence number 1 is reserved for the write that the load may have made.
         let mut sequence = 1;
         let mut called_at = Instant::now();
         loop {

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const TRIMMED_BYTES_MIN: usize = 512;
 /// Batches that one share-partition keeps unpacked, because it delivers them in parts.
 const UNPACKED_BATCHES_MAX: usize = 64;
-/// How long it keeps one. Compaction takes effect that much later.
+/// How long a batch stays unpacked. Compaction takes effect that much later.
 const UNPACKED_MS_MAX: i64 = 5_000;
 
 /// The acquired offsets of a batch, if they are few enough to send them alone.
@@ -45,7 +45,7 @@ pub(super) struct Unpacked {
     records: Bytes,
     /// Each record's offset delta, and its position in `records`.
     index: Vec<(i32, u32)>,
-    /// What it takes beyond `stored`.
+    /// The memory that the unpacked form takes in addition to `stored`.
     bytes: usize,
 }
 
@@ -106,7 +106,7 @@ impl Unpacked {
 #[derive(Debug)]
 struct Kept {
     batch: Unpacked,
-    /// Under which it is deliverable.
+    /// The isolation level under which the batch is deliverable.
     isolation: Isolation,
     since_ms: i64,
     _memory: OwnedSemaphorePermit,
@@ -116,7 +116,7 @@ struct Kept {
 #[derive(Debug)]
 pub(super) struct Recent {
     kept: VecDeque<Kept>,
-    /// The node's bytes for this purpose.
+    /// The node's memory budget for unpacked batches, in bytes.
     memory: Arc<Semaphore>,
 }
 

@@ -1,8 +1,8 @@
 //! The fetches that wait for records of one share-partition.
 //!
 //! A change wakes only the fetch that has waited longest. A fetch that was woken or got records
-//! wakes the next one when it leaves, so members take turns, and none sleeps beside deliverable
-//! records.
+//! wakes the next one when it leaves. So members take turns, and they do not all sleep while
+//! records are deliverable.
 
 use purlin_base::env::sync::Mutex;
 use purlin_replication::partition::{ChangeCount, ChangeGuard, Partition, Watcher};
@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
-/// Holds at most one entry per client connection.
+/// The line of waiting fetches. It has at most one entry per client connection.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     line: Mutex<VecDeque<Arc<Notify>>>,
@@ -52,13 +52,14 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Joins the line. Look for records only afterwards.
+    /// Joins the line. The caller must look for records only afterwards, or it could miss a
+    /// wake-up.
     pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
         waiters.line.lock().push_back(Arc::clone(&wake));
         Self { seen: partition.changes.count(), waiters, partition, wake, wakes_next: false }
     }
 
-    /// Joins again if it was woken. Call this before each further look.
+    /// Rejoins the line if the fetch was woken. Call this before each further look for records.
     pub(crate) fn renew(&mut self) {
         self.seen = self.partition.changes.count();
         let mut line = self.waiters.line.lock();
@@ -68,8 +69,8 @@ impl Waiting {
         }
     }
 
-    /// Makes a change of the log since the last look wake the line. False if the partition has too
-    /// many watchers, so that the caller must poll.
+    /// Arranges that the first waiting fetch is woken if the log has changed since the last look.
+    /// Returns false if the partition has too many watchers, and the caller must then poll.
     pub(crate) fn watch_log(&self) -> bool {
         let mut watch = self.waiters.watch.lock();
         let guard = self

@@ -82,7 +82,8 @@ impl SharePartition {
         if *kind == AckKind::Renew && !self.policy.may_renew {
             return Err(AckError::RenewDisabled);
         }
-        // Records below either start are gone, so a late or repeated acknowledgement succeeds.
+        // Records below the group's or the log's start are gone, so a late or repeated
+        // acknowledgement succeeds.
         let offsets = offsets.start.max(start).max(self.log_start)..offsets.end;
         if offsets.is_empty() {
             return Ok(());

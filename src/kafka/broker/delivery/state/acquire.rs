@@ -1,6 +1,6 @@
 //! Which records a fetch gets.
 //!
-//! The shell asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
+//! The queue asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
 //! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
 
 use super::runs::{AT_ONCE, Durability, Lock, Owner, Run, State, Turn};
@@ -11,7 +11,7 @@ use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
-/// Ready records that are active beyond those that a fetch asks for.
+/// How many more waiting records are made active than a fetch asks for.
 const READY_RECORDS_SPARE: i64 = 256;
 /// Fetches in a row that may get only retries and the next records of busy keys.
 const REPEAT_FETCHES_MAX: u8 = 8;
@@ -40,15 +40,17 @@ pub(crate) struct Take {
     is_exact: bool,
     /// Whether the response has no records of other partitions.
     is_first: bool,
-    /// Offsets below were offered already.
+    /// The offsets below this one were offered already.
     cursor: Offset,
-    /// Offsets below cannot be read now.
+    /// The offsets below this one cannot be read now.
     readable_from: Offset,
     /// The delivery count of its records, if one of them is suspected to be poison.
     suspect: Option<u16>,
     is_last_attempt: bool,
-    /// It passes over retries and the next records of busy keys, so that others get their turn.
+    /// Whether the fetch skips retries and the next records of busy keys, so that others get a
+    /// turn.
     passes_repeats: bool,
+    /// Whether the fetch got a record that is neither a retry nor the next of a busy key.
     has_fresh: bool,
     acquired: Vec<Acquired>,
 }
@@ -70,12 +72,12 @@ impl Take {
         }
     }
 
-    /// One that only looks for records, and is offered none.
+    /// A `Take` that only checks whether there are records, and acquires none.
     pub(crate) fn probe() -> Self {
         Self::new(Owner { member: 0, session: 0 }, 1, false, true)
     }
 
-    /// In ascending order.
+    /// The acquired ranges, in ascending order.
     pub(crate) fn acquired(&self) -> &[Acquired] {
         &self.acquired
     }
@@ -90,7 +92,8 @@ impl Take {
         self.is_last_attempt
     }
 
-    /// Starts again if it got nothing because it passed over records. Returns whether it does.
+    /// Restarts the fetch if it got nothing because it skipped repeats. Returns whether it
+    /// restarted.
     pub(crate) fn try_again(&mut self) -> bool {
         let goes_back = self.passes_repeats && self.acquired.is_empty();
         if goes_back {
@@ -117,7 +120,7 @@ struct Capacity {
     locks: i64,
     /// Offsets that may be added to the tracked ones.
     window: i64,
-    /// The same, when rounding up to the end of a batch.
+    /// The same as `window`, but for a fetch that rounds up to the end of a batch.
     window_max: i64,
 }
 
@@ -147,8 +150,8 @@ impl SharePartition {
         self.wake_for(take);
     }
 
-    /// Lets a fetch that has no records yet go on from `offset`. The ready records below it stay so,
-    /// and hold back their keys.
+    /// Lets a fetch that has no records yet continue from `offset`. The ready records below it stay
+    /// ready, and still block later records of their keys.
     pub(crate) fn pass_over(&mut self, take: &mut Take, offset: Offset) {
         (take.readable_from, take.cursor) = (offset, offset);
         self.wake_for(take);
@@ -187,7 +190,7 @@ impl SharePartition {
         }
     }
 
-    /// Returns whether a record became ready where none was.
+    /// Activates waiting records that are ready, if no active record is. Returns whether it did.
     pub(super) fn wake_if_idle(&mut self) -> bool {
         let is_idle =
             self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(is_ready);
@@ -211,7 +214,8 @@ impl SharePartition {
     }
 
     pub(super) fn needs_more(&self, take: &Take) -> bool {
-        // The total would include unreadable records. Those that the fetch can use are active already.
+        // The total would include unreadable records. Those that the fetch can use are active
+        // already.
         let is_total_usable = take.readable_from == Offset::ZERO;
         let waiting = if is_total_usable {
             self.waiting.total(ready_classes(take.passes_repeats))
@@ -222,9 +226,10 @@ impl SharePartition {
             < take.records_left.min(self.capacity(take).locks)
     }
 
-    /// By default, the lock limit bounds the span of offsets, as in Kafka. Where records can wait,
-    /// it bounds the locks, so that they do not stop the others. Dead letters count for neither,
-    /// and nor do the records that `take` cannot read.
+    /// What the limits still allow `take`. By default, the lock limit bounds the span of offsets,
+    /// as in Kafka. Where records can wait, it bounds the number of locks, so that waiting records
+    /// do not stop the others. Dead letters and the records that `take` cannot read count for
+    /// neither.
     fn capacity(&self, take: &Take) -> Capacity {
         let mut busy = 0;
         let mut active = 0;
@@ -333,8 +338,8 @@ impl SharePartition {
         used
     }
 
-    /// Finishes offsets without a deliverable record. A member that holds one reports it itself.
-    /// Only a gap has lost jobs, and an aborted batch has not.
+    /// Finishes offsets without a deliverable record, except locked ones, which their member
+    /// reports. Jobs count as lost only in a gap (`is_gap`), and not in an aborted batch.
     fn skip(&mut self, offsets: Range<Offset>, is_gap: bool) {
         if offsets.is_empty() {
             return;

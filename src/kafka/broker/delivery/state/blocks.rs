@@ -10,7 +10,7 @@ const GROWTH: usize = 8;
 
 pub(super) trait Entry: Copy {
     type Key: Ord + Copy + Debug;
-    /// Covers a block's entries, and maybe former ones.
+    /// A summary of a block's entries. It may still cover entries that were removed.
     type Summary: Default + Debug;
 
     fn sort_key(&self) -> Self::Key;
@@ -20,7 +20,7 @@ pub(super) trait Entry: Copy {
 
 #[derive(Debug)]
 struct Block<T: Entry> {
-    /// At least its highest key, and below those of the next block.
+    /// A key that is at least the block's highest, and below the keys of the next block.
     bound: T::Key,
     summary: T::Summary,
     entries: Vec<T>,
@@ -69,7 +69,7 @@ impl<T: Entry> Blocks<T> {
         self.0.iter().map(|block| (&block.summary, &*block.entries))
     }
 
-    /// Returns the entry that it replaces.
+    /// Inserts `entry`, and returns the entry that it replaces.
     pub(super) fn insert(&mut self, entry: T) -> Option<T> {
         let key = entry.sort_key();
         let block_index = match self.0.last_mut() {

@@ -1,4 +1,4 @@
-//! Dead letters, exactly once.
+//! Decides how dead letters are written, so that each is written exactly once.
 //!
 //! Before any letter is sent, a *mark* is stored: a committed offset of the dead-letter partition.
 //! Every copy that any leader writes for a record in Archiving thus lies at or above the mark. The
@@ -26,9 +26,9 @@ pub(crate) struct Mark {
 /// The next step towards the group's dead-letter topic.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Route {
-    /// Set a mark in that topic.
+    /// Set a mark in the dead-letter topic.
     Choose,
-    /// Until the mark is stored.
+    /// Wait until the mark is stored.
     Wait,
     Send(Mark),
     /// Search to the end, and then clear the mark.
@@ -64,7 +64,7 @@ impl SharePartition {
         self.mark.map(|mark| (mark, self.mark_durability == Durability::Stored))
     }
 
-    /// Seals a mark that is not in `topic`.
+    /// The next step for writing letters to `topic`. A mark in another topic is sealed first.
     pub(crate) fn route(&mut self, topic: TopicId) -> Route {
         match self.mark() {
             None => Route::Choose,
@@ -84,8 +84,8 @@ impl SharePartition {
         self.mark_durability = Durability::Unwritten;
     }
 
-    /// Finishes records in Archiving, and counts them. One has no letter if an earlier accept, which
-    /// failed and was undone here, took effect in the store after all.
+    /// Finishes records in Archiving, and counts them. Such a record may have no letter, if an
+    /// earlier accept that failed and was undone here took effect in the store after all.
     pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
         let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
         let due = offsets.iter().filter_map(|offset| {

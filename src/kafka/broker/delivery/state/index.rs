@@ -1,10 +1,12 @@
 //! The stored keys and due times of unfinished jobs, which spare a new leader the scan.
 //!
-//! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are finished.
+//! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are
+//! finished.
 //!
 //! Invariants:
 //! - A page states only facts about the log, so one that is stale or overlaps another does no harm.
-//! - A missing entry proves nothing. From the first unfinished offset without one, the log is scanned.
+//! - A missing entry proves nothing. From the first unfinished offset without one, the log is
+//!   scanned.
 
 use super::runs::{Cause, Run, State, Turn};
 use super::scan::Seen;
@@ -17,7 +19,7 @@ use std::mem::take;
 
 pub(crate) const PAGE_JOBS_MAX: usize = 4_096;
 
-/// A last page with fewer jobs is rewritten with the next ones, so that a trickle makes few pages.
+/// A last page with fewer jobs is rewritten with the next jobs, so that a slow queue has few pages.
 const PAGE_JOBS_MIN: usize = 128;
 
 /// Jobs, and deletions of pages, in one write. Acknowledgements wait for the same write.
@@ -41,7 +43,7 @@ pub(crate) struct Contents {
 pub(crate) struct Page {
     pub(crate) first: Offset,
     pub(crate) contents: Contents,
-    /// Ascending, from `first` on.
+    /// The jobs in ascending order of offset, from `first` on.
     pub(crate) jobs: Vec<Seen>,
 }
 
@@ -68,12 +70,13 @@ pub(super) struct Index {
     pages: BTreeMap<Offset, Extent>,
     /// The pages to delete.
     obsolete: BTreeSet<Offset>,
-    /// The unfinished jobs below it are listed. `None` to start at the oldest.
+    /// The offset below which all unfinished jobs are listed. With `None`, listing starts at the
+    /// oldest.
     end: Option<Offset>,
     is_due: bool,
     /// Refreshes that are still to be skipped.
     pause: u8,
-    /// Of the write in flight: the offset from which it lists jobs, and the pages that it deletes.
+    /// For the write in flight, the offset from which it lists jobs, and the pages that it deletes.
     writing: Option<(Offset, Vec<Offset>)>,
 }
 
@@ -142,7 +145,8 @@ impl<P: Iterator<Item = Page>> Recall<P> {
         }
     }
 
-    /// A dead letter may have been left out, because its key was no longer known or needed.
+    /// Returns the entry for `offset`, or `None` from the first miss on. A missing dead letter is
+    /// no miss: it may have been left out because its key was no longer known or needed.
     pub(super) fn take(&mut self, offset: Offset, is_letter: bool) -> Option<Seen> {
         loop {
             let jobs = self.jobs.as_mut()?;
@@ -158,7 +162,7 @@ impl<P: Iterator<Item = Page>> Recall<P> {
         }
     }
 
-    /// The next few jobs, once for each such group; otherwise none.
+    /// The next `PREFETCH_JOBS` jobs if such a group begins here, and otherwise an empty slice.
     pub(super) fn upcoming(&self) -> &[Seen] {
         let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
         rest.get(..PREFETCH_JOBS)
@@ -210,8 +214,8 @@ impl Policy {
 }
 
 impl SharePartition {
-    /// Asks for a write if the index lacks a waiting job, or has mostly finished ones. Jobs that come
-    /// and go between two calls cost nothing.
+    /// Asks for a write if the index lacks a waiting job, or lists mostly finished ones. Jobs that
+    /// arrive and finish between two calls are never written.
     pub(crate) fn refresh_index(&mut self) {
         let index = &mut self.index;
         index.pause = index.pause.saturating_sub(1);

@@ -42,7 +42,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// With space for so many keys, until [`Self::shrink`] is called.
+    /// Creates a set that has space for `keys` keys until [`Self::shrink`] is called.
     pub(super) fn with_capacity(keys: usize) -> Self {
         let mut this = Self::default();
         this.present.resize(keys);
@@ -107,14 +107,16 @@ impl Keys {
 }
 
 /// A hash set with linear probing. It takes 11 to 16 bytes a key while it grows, and at most 22
-/// while it shrinks, where a size that is a power of two would exceed the memory of a waiting record.
+/// while it shrinks. A table whose size is a power of two would exceed the memory that a waiting
+/// record is charged.
 #[derive(Debug, Default)]
 struct KeySet {
     /// The slots, in pages that are allocated on use.
     pages: Vec<Page>,
-    /// Pages that a resize has emptied. It reuses them, because the allocator keeps freed ones resident.
+    /// Pages that a resize has emptied. It reuses them, because the allocator keeps freed ones
+    /// resident.
     spare: Vec<Page>,
-    /// A quarter of the slots or more are free.
+    /// The number of slots, of which at least a quarter are free.
     slots: usize,
     len: usize,
 }
@@ -134,7 +136,7 @@ impl KeySet {
         let mut at = self.find_slot(key);
         assert!(self.slot(at).take().is_some(), "a record is removed from its key once");
         self.len -= 1;
-        // The keys that follow may have passed this slot.
+        // Reinsert the keys that follow, because their probes may have passed this slot.
         loop {
             at = self.next(at);
             let Some(other) = self.slot(at).take() else { break };
@@ -149,7 +151,7 @@ impl KeySet {
         }
     }
 
-    /// Keeps the order of the keys, so it empties the old pages while it fills the new ones.
+    /// Rehashes for `keys` keys. Their order is kept, so old pages empty while the new ones fill.
     fn resize(&mut self, keys: usize) {
         self.slots = SLOTS_MIN.max(2 * keys);
         let pages = vec![Vec::new(); self.slots.div_ceil(PAGE_SLOTS)];

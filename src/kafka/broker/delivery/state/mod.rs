@@ -6,8 +6,8 @@
 //!     └─release, expiry──┘
 //! ```
 //!
-//! An unfinished record is either *active* (`runs`), or it *waits* (`waiting`). Requests work through
-//! the few active ones only.
+//! An unfinished record is either *active* (`runs`), or it *waits* (`waiting`). Requests work
+//! through the few active ones only.
 //!
 //! Invariants:
 //! - An offset has at most one owner.
@@ -52,7 +52,7 @@ use runs::{Durability, Run, Runs, State, Turn};
 use std::ops::Range;
 use waiting::{Class, Time, Waiting};
 
-/// Unstored ranges at which finishing deleted records pauses for the next write.
+/// With this many unstored ranges, finishing deleted records pauses until the next write.
 const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The group's settings that decide about delivery.
@@ -81,8 +81,8 @@ impl Policy {
         self.backoff_ms > 0 || self.scans()
     }
 
-    /// The turn of a tracked offset that the log does not have. Only a scan or a delivery shows that
-    /// it was a job, and not a marker or an earlier gap.
+    /// The `Turn` of a tracked offset that the log does not have. Only a scan or a delivery shows
+    /// that it was a job, and not a marker or an earlier gap.
     fn absent(&self, turn: Turn, deliveries: u16) -> Turn {
         match turn {
             Turn::Gone | Turn::Removed => turn,
@@ -101,8 +101,8 @@ impl Policy {
         len(&(run.offsets.start..end)).unsigned_abs()
     }
 
-    /// Ends a lock without a result. A member's inherited one never gives its record up, because members
-    /// cannot acknowledge across a change of leader.
+    /// Ends a lock without a result. A member's lock from an earlier leader never uses up the last
+    /// delivery, because members cannot acknowledge across a change of leader.
     fn unlock(&self, run: &mut Run, retry_at_ms: i64) {
         if run.lock().is_some_and(|lock| lock.is_inherited() && !lock.owner.is_receipt()) {
             run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
@@ -151,7 +151,8 @@ pub struct Totals {
     pub accepted: u64,
     pub redelivered: u64,
     pub dead_lettered: u64,
-    /// Unfinished offsets that retention or DeleteRecords removed, and known jobs that compaction did.
+    /// Unfinished offsets that retention or DeleteRecords removed, and known jobs that compaction
+    /// did.
     pub expired: u64,
 }
 
@@ -184,20 +185,22 @@ pub(crate) struct SharePartition {
     waiting: Waiting,
     keys: Keys,
     index: Index,
-    /// No record below it is `Turn::Unread`.
+    /// The offset below which no record is `Turn::Unread`.
     scanned: Offset,
     /// Where [`Self::next_to_verify`] goes on, in each [`Round`].
     verified: [Offset; 2],
-    /// The cleaner's runs before the last [`Round::All`] began.
+    /// How often the log cleaner had run when the last [`Round::All`] began.
     verified_compactions: Option<u64>,
-    /// Fetches in a row that got only repeats.
+    /// Fetches in a row that got only retries and the next records of busy keys.
     repeat_fetches: u8,
     now: Time,
     log_start: Offset,
     mark: Option<Mark>,
-    /// Of the mark's destination. Its offset may lag in the store, which only lengthens a search.
+    /// Whether the mark's destination is stored. Its stored offset may lag, which only lengthens a
+    /// search.
     mark_durability: Durability,
-    /// Its offset has moved. The stored one holds back deletions, so it should follow.
+    /// Whether the mark's offset has moved. The stored offset blocks deletions, so it needs a
+    /// write.
     has_mark_moved: bool,
     totals: Totals,
 }
@@ -219,7 +222,7 @@ impl SharePartition {
         self.waiting.len()
     }
 
-    /// Sets the time of day, which the next [`Self::advance`] releases delayed records by.
+    /// Sets the wall-clock time by which the next [`Self::advance`] releases delayed records.
     pub(crate) fn set_time(&mut self, time: TimestampMs) {
         self.now.wall_ms = time.0;
     }
@@ -236,8 +239,8 @@ impl SharePartition {
         }
     }
 
-    /// Ends the locks and waits that are over, and finishes what retention has deleted. Returns whether
-    /// anything changed.
+    /// Ends the locks and waits that are over, and finishes what retention has deleted. Returns
+    /// whether anything changed.
     pub(crate) fn advance(&mut self, now_ms: i64, log_start: Offset) -> bool {
         self.now.monotonic_ms = now_ms;
         if log_start > self.log_start {
@@ -292,13 +295,13 @@ impl SharePartition {
         }
     }
 
-    /// The ranges that work without a member may add to the next write.
+    /// How many more ranges background work may add to the next write.
     fn write_capacity(&self) -> usize {
         let unstored = self.runs.iter().filter(|run| run.durability != Durability::Stored);
         UNSTORED_RANGES_MAX.saturating_sub(unstored.count())
     }
 
-    /// Forgets settled records, and sets aside those that wait.
+    /// Forgets the records that are stored as finished, and moves those that wait to `waiting`.
     fn tidy(&mut self) {
         let mut released = Vec::new();
         for run in self.runs.tidy() {
@@ -311,7 +314,7 @@ impl SharePartition {
         self.release_keys(released);
     }
 
-    /// Lets the next record of each of these keys go.
+    /// Removes these records from their keys, which makes the next record of each key deliverable.
     fn release_keys(&mut self, records: Vec<(KeyHash, Offset)>) {
         let next = |turn| if turn == Turn::Behind { Turn::Next } else { turn };
         for first in records.into_iter().filter_map(|(key, offset)| self.keys.remove(key, offset)) {

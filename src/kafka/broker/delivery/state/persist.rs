@@ -18,10 +18,10 @@ pub(crate) enum StoredState {
     Acquired {
         member: u64,
     },
-    /// Locked to a receipt.
+    /// The record is locked by the holder of a receipt.
     Held(Holder),
     Archiving,
-    /// Archiving, because the job left the log.
+    /// The record is Archiving because the job has left the log.
     Removed,
     Finished,
 }
@@ -33,11 +33,11 @@ pub(crate) struct StoredRange {
     pub(crate) deliveries: u16,
 }
 
-/// What a load finds, or what a write lays over that.
+/// The stored state as a load finds it, or the changes that a write applies to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored<R = Vec<StoredRange>> {
     pub(crate) start: Offset,
-    /// Ascending. In a load, an offset without a range was never acknowledged.
+    /// The ranges in ascending order. In a load, an offset without a range was never acknowledged.
     pub(crate) ranges: R,
     pub(crate) mark: Option<Mark>,
 }
@@ -150,7 +150,7 @@ impl SharePartition {
         if self.policy.scans() {
             run.turn = Turn::Unread;
         }
-        // Beyond the limit, it takes whichever form is smaller.
+        // Beyond the tracking limit, the run stays whole unless its separate jobs take less memory.
         let fits = run.len()
             <= (self.policy.tracked_max - self.waiting.len())
                 .max((size_of::<Run>() / size_of::<Job>()) as i64);
@@ -221,7 +221,8 @@ impl SharePartition {
         }
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
-            // The store may have moved its start past the record, and would then drop its next lock.
+            // The store may have moved its start past the record, and would then drop its next
+            // lock.
             if !is_stored && run.state == State::Finished && self.policy.is_ordered {
                 continue;
             }

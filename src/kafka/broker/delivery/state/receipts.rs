@@ -1,4 +1,5 @@
-//! Acknowledgements of locks that belong to a receipt. Each applies on its own, and may be repeated.
+//! Acknowledgements of locks that belong to a receipt. Each applies on its own, and may be
+//! repeated.
 
 use super::runs::{Owner, State};
 use super::{AckError, AckKind, SharePartition};
@@ -6,7 +7,7 @@ use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::Offset;
 use std::ops::Range;
 
-/// Applies to those of the offsets that the holder still has.
+/// An acknowledgement by receipt. It applies to those offsets that the holder still has locked.
 #[derive(Debug, Clone)]
 pub(crate) struct ReceiptAck {
     pub(crate) holder: Holder,
@@ -14,12 +15,13 @@ pub(crate) struct ReceiptAck {
     pub(crate) verb: Verb,
 }
 
-/// The result for an acknowledgement's first offset. It holds once the next call to the store succeeds.
+/// The result for an acknowledgement's first offset. It holds once the next call to the store
+/// succeeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Redemption {
     Done,
     Lost,
-    /// An earlier change may still be undone. Ask again after that call.
+    /// An earlier change may still be undone. Ask again after the next call to the store.
     Undecided,
 }
 

@@ -8,16 +8,16 @@ use std::ops::Range;
 /// The retry time of a record that need not wait.
 pub(super) const AT_ONCE: i64 = i64::MIN;
 
-/// The sessions of a receipt's lock, if this leader granted it and if an earlier one did.
+/// The `session` values of a receipt's lock: granted by this leader, or by an earlier one.
 const RECEIPT: u64 = u64::MAX;
 const INHERITED_RECEIPT: u64 = u64::MAX - 1;
 
 /// A member, for as long as it has a session on this node, or the holder of receipts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
-    /// A hash of its id, which is the same on every node.
+    /// A hash of the member's id, which is the same on every node, or the holder of a receipt.
     pub(crate) member: u64,
-    /// 0 in a member's lock that an earlier leader granted.
+    /// The id of the member's session. It is 0 in a member's lock that an earlier leader granted.
     pub(crate) session: u64,
 }
 
@@ -58,7 +58,7 @@ impl Lock {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
     Free,
-    /// Free, after it was `Behind`.
+    /// The record is free now, after it was `Behind`.
     Next,
     /// An earlier record of its key is unfinished.
     Behind,
@@ -86,7 +86,7 @@ impl Turn {
 pub(crate) enum Cause {
     Rejected,
     DeliveryLimit,
-    /// It left the log while it waited.
+    /// The job left the log while it waited.
     Removed,
 }
 
@@ -100,7 +100,7 @@ pub(super) enum State {
     },
     Acquired(Lock),
     Archiving(Cause),
-    /// Kafka's Acknowledged and Archived. One state, so that neighbours merge.
+    /// Kafka's Acknowledged and Archived. They are one state here, so that adjacent runs can merge.
     Finished,
 }
 
@@ -119,6 +119,7 @@ pub(super) struct Undo {
     pub(super) is_accept: bool,
 }
 
+/// A range of consecutive active records that have the same state.
 #[derive(Debug, Clone)]
 pub(super) struct Run {
     pub(super) offsets: Range<Offset>,
@@ -129,7 +130,7 @@ pub(super) struct Run {
     pub(super) durability: Durability,
     /// Set while an acknowledgement waits for the store.
     pub(super) undo: Option<Undo>,
-    /// Set in an ordered share-partition. The run then has one record.
+    /// The hash of the record's key, in an ordered share-partition. The run then has one record.
     pub(super) key: Option<KeyHash>,
     pub(super) turn: Turn,
 }
@@ -204,7 +205,7 @@ impl Run {
         })
     }
 
-    /// Whether `other` continues it.
+    /// Whether `other` follows this run directly and has the same state, so that they can merge.
     fn is_like(&self, other: &Self) -> bool {
         if self.key.or(other.key).is_some() || self.offsets.end != other.offsets.start {
             return false;
@@ -243,7 +244,7 @@ impl Runs {
         self.end = self.end.max(end);
     }
 
-    /// Adds runs that have waited.
+    /// Makes runs active again that were waiting.
     pub(super) fn insert(&mut self, runs: Vec<Run>) {
         if !runs.is_empty() {
             self.list.extend(runs);
@@ -255,7 +256,7 @@ impl Runs {
         self.list.iter()
     }
 
-    /// The caller leaves the offsets as they are.
+    /// Iterates over the runs. The caller must not change their offsets.
     pub(super) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Run> {
         self.list.iter_mut()
     }

@@ -10,7 +10,7 @@ use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECO
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// It needs space for this many, so that a large batch is not decoded for every record.
+/// A scan needs space for this many records, so that a large batch is not decoded for each record.
 const SCAN_RECORDS_MIN: i64 = 2_000;
 /// Waiting records that a share-partition checks against a compacted log, per refresh.
 const VERIFIED_RECORDS_MAX: usize = 4_096;
@@ -18,9 +18,10 @@ const VERIFIED_RECORDS_MAX: usize = 4_096;
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Round {
-    /// The delayed ones that hold back another. They do not wait for a round through all.
+    /// The delayed jobs that block a later job of their key. They are checked without waiting for
+    /// `All`.
     Blocking,
-    /// All of them, once after a load and after each run of the cleaner.
+    /// All waiting jobs, once after a load and after each run of the cleaner.
     All,
 }
 
@@ -39,14 +40,14 @@ pub(crate) struct Scan {
     pub(crate) records: Vec<Seen>,
 }
 
-/// Whether it is locked for a key that only an earlier leader has read.
+/// Whether `run` is locked for a key that only an earlier leader has read.
 fn holds_unknown_key(run: &Run) -> bool {
     run.key.is_none() && run.lock().is_some_and(|lock| lock.is_inherited())
 }
 
 impl SharePartition {
-    /// How many more records may be tracked. Unread ones do not count, or they could keep earlier
-    /// ones out for good.
+    /// How many more records may be tracked. Unread records do not count, or they could keep
+    /// earlier records from ever being scanned.
     pub(super) fn vacancies(&self) -> i64 {
         let known =
             self.runs.iter().filter(|run| run.turn != Turn::Unread && run.state != State::Finished);
@@ -77,7 +78,7 @@ impl SharePartition {
         (self.policy.scans() && self.needs_more(take)).then(|| self.next_scan())?
     }
 
-    /// The same without a fetch, so that delayed jobs are known while no member asks for any.
+    /// The offsets to scan without a fetch, so that delayed jobs are known while no member fetches.
     pub(crate) fn unread_ahead(&self) -> Option<Range<Offset>> {
         let undelayed = self.waiting.total(&[Class::Key, Class::Repeat, Class::Fetch]);
         (self.policy.has_delays && undelayed < AHEAD_RECORDS_MAX as i64)
@@ -97,7 +98,7 @@ impl SharePartition {
         if self.waiting.get(first).is_none() {
             return Some(first..first.plus(SCAN_RECORDS_MAX as i64));
         }
-        // Up to the first wide gap, in strides.
+        // Extend the range over waiting jobs, several offsets at a time, up to the first wide gap.
         let mut end = first;
         while end.since(first) < SCAN_RECORDS_MAX as i64 {
             let near = |stride| {
@@ -179,7 +180,7 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// The next waiting job to look for in a log on which the cleaner has had so many runs.
+    /// The next waiting job to look for in the log. `compactions` is how often the cleaner has run.
     pub(crate) fn next_to_verify(&mut self, round: Round, compactions: u64) -> Option<Offset> {
         let cursor = &mut self.verified[round as usize];
         let from = std::mem::replace(cursor, Offset::ZERO);
@@ -206,7 +207,7 @@ impl SharePartition {
         None
     }
 
-    /// Takes the scan that [`Self::next_to_verify`] asked for.
+    /// Applies the scan that [`Self::next_to_verify`] asked for.
     pub(crate) fn verify(&mut self, round: Round, scan: &Scan) {
         self.verified[round as usize] = scan.offsets.end;
         self.drop_absent(scan);
@@ -217,7 +218,8 @@ impl SharePartition {
         offset < self.runs.end()
     }
 
-    /// Gives up the tracked records that a scan no longer has, unless they are locked or need a letter.
+    /// Gives up the tracked records that a scan no longer has, unless they are locked or need a
+    /// letter.
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
             if scan.records.binary_search_by_key(&{ job.offset }, |record| record.offset).is_err() {
@@ -238,7 +240,7 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// Starts again, after key order or delays were switched.
+    /// Forgets all scanned keys and times, after key order or delays were switched on or off.
     pub(super) fn forget_scan(&mut self) {
         (self.keys, self.scanned) = (Keys::default(), Offset::ZERO);
         self.index.forget_from(Offset::ZERO);

@@ -15,14 +15,15 @@ pub(crate) const LETTER_KEY_WAIT_MS: i64 = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     None,
-    /// Until `due_ms` on the wall clock.
+    /// The job waits until `due_ms` on the wall clock.
     Delay,
-    /// Until `due_ms` on the monotonic clock.
+    /// The job waits until `due_ms` on the monotonic clock.
     Backoff,
-    /// It holds back its key until `due_ms` on the monotonic clock.
+    /// The job waits for its dead letter, and blocks its key until `due_ms` on the monotonic clock.
     Letter(Cause),
 }
 
+/// One waiting record, packed to save memory.
 #[derive(Debug, Clone, Copy)]
 #[repr(C, packed(2))]
 pub(super) struct Job {
@@ -46,7 +47,7 @@ pub(super) enum Class {
     Backoff,
     Scan,
     Key,
-    /// A fetch, as a [repeat](Turn::is_repeat).
+    /// The job waits only for a fetch, and counts as a [repeat](Turn::is_repeat).
     Repeat,
     Fetch,
 }
@@ -156,7 +157,7 @@ impl Entry for Job {
 struct Tally {
     by_class: [i64; 8],
     unread: i64,
-    /// At or before the first deadline.
+    /// A time at or before the first deadline of any job.
     due: Time,
 }
 
