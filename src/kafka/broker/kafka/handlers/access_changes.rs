@@ -20,9 +20,9 @@ const CREDENTIALS_MAX: usize = 100_000;
 /// Quota values of a cluster.
 const QUOTAS_MAX: usize = 100_000;
 
-/// In filters: every value.
+/// The wire value with which a filter matches every value.
 const ANY: i8 = 1;
-/// As a filter's pattern type: every pattern that selects the name.
+/// The pattern type with which a filter matches every pattern that selects the name.
 const MATCH: i8 = 2;
 
 /// The code and message of a response row.
@@ -33,7 +33,7 @@ pub(super) fn outcome<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Str>
     }
 }
 
-/// ACLs that nothing enforces would give a false sense of safety.
+/// Fails without an authoriser, because ACLs that nothing enforces give a false sense of safety.
 pub(super) fn require_authorizer(broker: &Broker) -> Result<(), Refused> {
     if broker.policy.is_enabled() {
         return Ok(());
@@ -79,7 +79,7 @@ pub(super) async fn commit(
     result
 }
 
-/// Concurrent requests can exceed a limit by their own size.
+/// Refuses changes that exceed a limit. Concurrent requests can still exceed it by their own size.
 fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
     let mut acls = rules.acls().len();
     let mut credentials = rules.credentials().len();
@@ -110,7 +110,8 @@ fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Kafka's tools cannot show or restore an ACL on a subject, so their filters pass over those.
+/// Whether `filter` selects `acl`. Kafka's tools cannot show or restore an ACL on a schema subject,
+/// so their filters skip those.
 pub(super) fn selects(filter: &AclFilter, acl: &Acl, knows_subjects: bool) -> bool {
     let is_visible = acl.resource_type != ResourceType::Subject
         || knows_subjects

@@ -1,4 +1,4 @@
-//! AlterClientQuotas: sets and removes quotas; of one entity, all or none (KIP-546).
+//! AlterClientQuotas: sets and removes quotas (KIP-546). An entity's changes apply all or none.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! AlterReplicaLogDirs: moves replicas between the data directories of this broker (KIP-113).
 //!
-//! A node has one data directory, so a replica that is here is where it can be, and no other
-//! directory is known. `kafka-reassign-partitions` asks when a plan names directories.
+//! A node has one data directory. So a move to that directory succeeds without any work, and any
+//! other directory is unknown. `kafka-reassign-partitions` sends this when a plan names
+//! directories.
 
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::ErrorCode;

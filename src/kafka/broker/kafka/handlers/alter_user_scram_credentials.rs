@@ -1,7 +1,8 @@
-//! AlterUserScramCredentials: sets and removes passwords; of one user, all or none (KIP-554).
+//! AlterUserScramCredentials: sets and removes passwords (KIP-554). A user's changes apply all or
+//! none.
 //!
-//! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set and
-//! remove them. With a tagged field, an item adds the user to a group, or removes it from one.
+//! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set
+//! and remove them. With a tagged field, an item adds the user to a group, or removes it from one.
 
 use std::collections::BTreeMap;
 

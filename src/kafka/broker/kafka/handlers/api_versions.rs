@@ -95,7 +95,7 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
     }
 }
 
-/// Features of which this binary knows levels.
+/// The features that this binary supports, with their lowest and highest levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
     const FEATURES: [(&str, i16, i16); 5] = [
@@ -117,7 +117,7 @@ fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
         .collect()
 }
 
-/// Letters, digits, `-` and `.`, the latter two not at the ends.
+/// Whether `text` has only letters, digits, `-` and `.`, with a letter or digit at each end.
 fn is_software_name(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with(INNER_CHARACTERS)

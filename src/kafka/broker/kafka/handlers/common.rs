@@ -1,4 +1,4 @@
-//! What several handlers need.
+//! Constants and helpers that several handlers share, such as finding a local partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The client id under which Kafka's own tools write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// Time between two looks at a partition that has no capacity for another watcher.
+/// How often a request polls a partition that has no capacity for another watcher.
 pub(super) const UNWATCHED_LOOK: Duration = Duration::from_millis(100);
 
-/// Longest wait for another node to take up what it was given.
+/// The longest wait for a node to open the partitions that it was assigned.
 const OWNER_WAIT: Duration = Duration::from_secs(2);
 
 /// Every operation that exists on a topic, as bits (KIP-430): read, write, create, delete, alter,
@@ -89,7 +89,7 @@ pub(super) fn topic_partition(name: &str, index: PartitionIndex) -> Option<Topic
     Some(TopicPartition::new(TopicName::new(name).ok()?, index))
 }
 
-/// The partition as it is held here: else why a client should look elsewhere.
+/// The local replica of a partition, or the error that makes the client look elsewhere.
 pub(super) fn hosted(
     context: &Context,
     image: &Image,
@@ -108,7 +108,7 @@ pub(super) fn hosted_in(
     hosted_by_id(context, topic.id, topic.partition_count(), index)
 }
 
-/// By id, because a deleted topic of the same name may still be here for a moment.
+/// Finds the local replica by topic id, because a deleted topic of the same name may still be here.
 pub(super) fn hosted_by_id(
     context: &Context,
     id: TopicId,
@@ -143,7 +143,7 @@ async fn until_led(partition: &Partition, deadline: Instant) {
     let wake = Arc::new(Notify::new());
     let watch = partition.watch(Arc::clone(&wake));
     while !partition.is_leader() && Instant::now() < deadline {
-        // Too many watch already: look again in a while.
+        // Without a watch, the partition has too many watchers already, so poll it.
         let until =
             if watch.is_some() { deadline } else { deadline.min(Instant::now() + UNWATCHED_LOOK) };
         let _ = timeout_at(until, wake.notified()).await;
@@ -173,7 +173,8 @@ pub(super) async fn until_served(context: &Context, names: &[String], deadline: 
             }
         }
     };
-    // After that, waiting does not help a partition that did not open, or was moved or deleted.
+    // Once this node has applied the change, waiting cannot help a partition that did not open, or
+    // was moved or deleted.
     let all_tried = async {
         while !context.metadata.wait_taken_up(context.node_id, applied_count, OWNER_WAIT).await {
             tokio::time::sleep(UNWATCHED_LOOK).await;
@@ -186,7 +187,8 @@ pub(super) async fn until_served(context: &Context, names: &[String], deadline: 
     }
     let within = deadline.saturating_duration_since(Instant::now());
     join_all(others.iter().map(|leader| {
-        // A leader that does not respond will not do so sooner for its topics' being new.
+        // The wait is short, because an unresponsive leader should not use up the request's whole
+        // timeout.
         context.metadata.wait_taken_up(*leader, applied_count, within.min(OWNER_WAIT))
     }))
     .await;

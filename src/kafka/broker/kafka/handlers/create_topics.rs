@@ -77,7 +77,8 @@ pub(in crate::kafka) async fn handle(
     CreateTopicsResponse { topics: rows, ..Default::default() }
 }
 
-/// A topic that exists is refused later, and is not charged.
+/// Charges the new partitions to the mutation quota, and returns whether it allows them. A topic
+/// that exists is not charged, and is refused later.
 fn admit(broker: &Broker, call: &Call, topic: &CreatableTopic) -> bool {
     let partitions = match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(0),
@@ -179,7 +180,7 @@ fn succeeded(
     created: CreatedTopic,
 ) -> CreatableTopicResult {
     let context = &broker.context;
-    // Not from the image: when only validating, the topic is not in there.
+    // The configs come from the result, because the image lacks a topic that was only validated.
     let set: ConfigMap = created.configs.into_iter().collect_tree();
     let statics = context.statics();
     let layers = ConfigLayers {

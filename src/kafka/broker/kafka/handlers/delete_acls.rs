@@ -49,7 +49,7 @@ async fn delete(
         count += matches.as_ref().map_or(0, Vec::len);
         check_count(count)?;
         results.push(matches);
-        // Each filter visits every ACL.
+        // Yield to other tasks, because each filter visits every ACL.
         tokio::task::yield_now().await;
     }
     let matched: BTreeSet<&Acl> =

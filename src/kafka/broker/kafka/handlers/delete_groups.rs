@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members are forgotten, with their offsets (KIP-229).
+//! DeleteGroups: deletes groups that have no members, and their offsets (KIP-229).
 
 use super::groups;
 use crate::kafka::dispatch::{Broker, Call};

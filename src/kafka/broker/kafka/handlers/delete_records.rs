@@ -90,7 +90,7 @@ pub(in crate::kafka) async fn handle(
     DeleteRecordsResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// A valid deletion that is yet to be decided.
+/// A valid deletion whose new log start is not committed yet.
 struct Deletion {
     partition: Arc<Partition>,
     upto: Offset,
@@ -190,7 +190,7 @@ async fn delete(
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {
-        // Who is not alive deletes when it is back.
+        // Only live replicas are waited for. The others delete when they return.
         let image = context.metadata.image();
         let view = View::of(context, call, &image);
         let state = image.partition(partition.topic_partition());
@@ -206,7 +206,7 @@ async fn delete(
         if now >= deadline {
             return Err(ErrorCode::RequestTimedOut);
         }
-        // A replica may also go while it is waited for, which wakes nobody.
+        // Poll as well, because a replica may go offline during the wait, which wakes nobody.
         let until = deadline.min(now + common::UNWATCHED_LOOK);
         let _ = timeout_at(until, wake.notified()).await;
     }

@@ -118,7 +118,7 @@ async fn save_and_delete(
     selectors.retain(|selector| {
         let Some(Topic { id, name, .. }) = find(&image, selector) else { return true };
         let refusal = match find(&now, selector) {
-            // A successor of the same name is not what the caller meant.
+            // A newer topic of the same name is not the one that the caller meant.
             Some(successor) if successor.id != *id => {
                 Some((ErrorCode::UnknownTopicOrPartition, "it was deleted meanwhile".to_owned()))
             }

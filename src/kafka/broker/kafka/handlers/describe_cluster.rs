@@ -1,7 +1,8 @@
 //! DescribeCluster: brokers or controllers, for admin clients (KIP-700, KIP-919, KIP-1073).
 //!
 //! Every node serves everything on its one port, so a client that was given controllers to begin
-//! with (`bootstrap.controllers`) is served like any other. The controllers are the nodes that vote.
+//! with (`bootstrap.controllers`) is served like any other. The controllers are the nodes that
+//! vote.
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;

@@ -32,7 +32,7 @@ const DOCUMENTATION_BYTES: usize = 160;
 /// A resource counts as at least this many configs, because all of its configs are looked up.
 const CONFIGS_MIN: usize = 8;
 
-/// What backups and mirrors ask by name, beside the configs of a topic or broker.
+/// Computed configs that backups and mirrors request by name. They are not listed otherwise.
 const DERIVED_CONFIGS: [&str; 3] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG, KEPT_SETTINGS.name];
 
 /// Handles the request.
@@ -50,7 +50,8 @@ pub(in crate::kafka) async fn handle(
         row.documentation.take_if(|_| !request.include_documentation);
         row
     };
-    // The cluster bounds the topics, but any name is a group with configs.
+    // Only other resources than topics need this budget: any name is a group with configs, whereas
+    // the cluster bounds its topics.
     let mut bytes_left = broker.hooks.pools.responses.bytes();
     let results = request.resources.iter().map(|resource| {
         let mut result = DescribeConfigsResult {
@@ -147,7 +148,7 @@ fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Targ
     resources::target(requested.resource_type, &requested.resource_name, here, standard)
 }
 
-/// No list of keys, or an empty one, means all but the hidden ones.
+/// Whether the request asks for this config. Without keys, it asks for all but the hidden ones.
 fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     match &resource.configuration_keys {
         Some(keys) if !keys.is_empty() => keys.contains(name),
@@ -241,7 +242,7 @@ fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
     }
 }
 
-/// The entry as it stands for all brokers; nothing when it was not set for all.
+/// The entry with its cluster-wide default value, or `None` if no such default was set.
 fn cluster_default(mut entry: ConfigEntry) -> Option<ConfigEntry> {
     entry.synonyms.retain(|synonym| synonym.source == ConfigSource::BrokerDefault);
     let set = entry.synonyms.first()?;

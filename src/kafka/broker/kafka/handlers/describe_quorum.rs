@@ -1,5 +1,5 @@
 //! DescribeQuorum: the Raft group behind the metadata, as its leader sees it (KIP-595, KIP-836,
-//! KIP-853). Asked of the controller when this node is not it.
+//! KIP-853). A node that is not the controller asks the controller.
 
 use super::common::CLUSTER_METADATA_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
@@ -43,7 +43,7 @@ fn names_the_log(request: &DescribeQuorumRequest) -> bool {
     &*topic.topic_name == CLUSTER_METADATA_TOPIC && partition.partition_index == PARTITION
 }
 
-/// Everything else is unknown, each partition on its own row.
+/// Answers a request for anything but the metadata log with an error for each partition.
 fn refuse(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let topics = request.topics.into_iter().map(|topic| TopicDescription {
         partitions: topic

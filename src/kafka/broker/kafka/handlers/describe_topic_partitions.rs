@@ -63,7 +63,7 @@ pub(in crate::kafka) async fn handle(
     response
 }
 
-/// There is no error field for the whole response: every topic that was asked for gets it.
+/// Gives each requested topic INVALID_REQUEST, because the response has no top-level error.
 fn refuse(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let rows = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest,

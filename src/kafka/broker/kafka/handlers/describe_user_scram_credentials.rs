@@ -1,5 +1,6 @@
-//! DescribeUserScramCredentials: users and their mechanisms (KIP-554). A backup also asks for the
-//! stored credentials, with a tagged field. Another one asks for the memberships of groups instead.
+//! DescribeUserScramCredentials: users and their mechanisms (KIP-554). With one tagged field, a
+//! backup also asks for the stored credentials. Another tagged field asks for group memberships
+//! instead.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;

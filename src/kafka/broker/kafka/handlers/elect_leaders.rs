@@ -53,7 +53,7 @@ fn kind(number: i8, version: i16) -> Option<ElectionKind> {
     }
 }
 
-/// The same error for the whole and for every row: version 0 has no error for the whole.
+/// Sets the error at the top level and in every row, because version 0 has no top-level error.
 fn failed(
     requested: RequestedPartitions,
     error_code: ErrorCode,
@@ -78,7 +78,7 @@ fn row(result: ElectionResult) -> (String, PartitionResult) {
     (result.topic, row)
 }
 
-/// Rows by topic.
+/// Builds the response, with the rows grouped by topic.
 fn respond(rows: impl Iterator<Item = (String, PartitionResult)>) -> ElectLeadersResponse {
     let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
     for (topic, row) in rows {

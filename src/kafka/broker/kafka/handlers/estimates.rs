@@ -37,16 +37,16 @@ use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use std::collections::HashMap;
 
-/// One entry of an array in a response: its structure, its short lists, and its encoding.
+/// The memory of one entry of an array in a response: its structure, short lists and encoding.
 pub(super) const ROW_BYTES: usize = 256;
 
-/// A text is copied into its row, and then into a buffer that grows by doubling.
+/// Bytes of memory per byte of text, which is copied into its row and then into a growing buffer.
 pub(super) const TEXT_WEIGHT: usize = 3;
 
 /// A row with a name of the usual length. It also covers the encoding of the longest topic name.
 const NAMED_ROW_BYTES: usize = ROW_BYTES + TEXT_WEIGHT * 64;
 
-/// The charge for an item that is only looked at, which makes a long search take turns.
+/// The charge for an item that is examined but not returned, so that a long search counts as large.
 const VISIT_BYTES: usize = 16;
 
 fn bytes_of(size: Size) -> usize {

@@ -113,7 +113,8 @@ fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
     }
 }
 
-/// Lets the session tell a deleted topic from one that it never knew, as Kafka's does.
+/// Remembers the topics' names, so that the session can distinguish a deleted topic from one that
+/// it never knew, as Kafka's does.
 fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
     let image = broker.context.metadata.image();
     for topic in &request.topics {
@@ -143,7 +144,7 @@ struct Row {
     backlog: Option<usize>,
     /// Whether its records have yet to come from the bucket.
     is_loading: bool,
-    /// The replica that was read and its change count from before, until it is watched.
+    /// The replica that was read, and its change count before the read. Watching it takes this.
     source: Option<(Arc<Partition>, ChangeCount)>,
 }
 

@@ -20,7 +20,7 @@ use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
 use purlin_metadata::limits::METADATA_SUSPICION_MS;
 
-/// Kinds of keys: group, transactional id, share group (version 6 and later).
+/// The key types that are served: group and transactional id. Type 2, for share state, is not.
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
 const GROUP: i8 = 0;
 pub(in crate::kafka) const TRANSACTION: i8 = 1;
@@ -60,8 +60,8 @@ pub(in crate::kafka) async fn handle(
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
-/// The first group of a cluster brings its topic into being; whoever asked for it waits a little, and
-/// then need not ask again.
+/// Creates the offsets topic on first use, and waits a little for its leaders, so that the client
+/// need not ask again.
 async fn make_topic(broker: &Broker) {
     let context = &broker.context;
     if context.metadata.image().topic_by_name(OFFSETS_TOPIC).is_some() {
@@ -76,7 +76,8 @@ async fn make_topic(broker: &Broker) {
     }
 }
 
-/// Another node holds a request only once its own metadata names it, and this node's may be ahead.
+/// Waits until the coordinators have applied this node's metadata, which may be ahead of theirs. A
+/// node holds a request for its new role only once its own metadata names it.
 async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoordinatorRequest) {
     let keys = match call.version {
         BATCHED_SINCE.. => &request.coordinator_keys[..],
@@ -121,8 +122,8 @@ fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>
     }
 }
 
-/// `turn` is set without a quorum: any other replica may be the coordinator then, so each is named in
-/// turn.
+/// The address of the coordinator of `key`. `turn` is set without a quorum: any other replica may
+/// be the coordinator then, so each is named in turn.
 fn find(
     broker: &Broker,
     call: &Call,

@@ -1,4 +1,5 @@
-//! What the handlers of group APIs share: the way to the coordinator, and what its silence means.
+//! What the handlers of group APIs share: admission, calls to the coordinator, and a bound on the
+//! size of responses.
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::{errors, read_only};
@@ -14,11 +15,11 @@ use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 /// Groups of one request that are asked for before other tasks get a turn.
 const GROUPS_PER_TURN: usize = 64;
 
-/// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe configs,
-/// alter configs. Without access control everything is allowed.
+/// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe
+/// configs, alter configs. Without access control everything is allowed.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// The bits to respond with, if they were requested.
+/// The authorised operations on a group if they were requested, and otherwise `i32::MIN`.
 pub(super) fn operations(included: bool) -> i32 {
     if included { GROUP_OPERATIONS } else { i32::MIN }
 }
@@ -40,7 +41,8 @@ fn uuid_text(bytes: [u8; 16]) -> String {
     [hex(&[a, b, c, d]), hex(&[e, f]), hex(&[g, h]), hex(&[i, j]), hex(&tail)].join("-")
 }
 
-/// Refuses to store more if memory is short, and the caller has added much.
+/// Refuses to store more if the coordinator's memory is short and the caller has already added
+/// much.
 pub(super) fn admit(
     broker: &Broker,
     call: &Call,
@@ -68,7 +70,7 @@ pub(super) fn message(code: ErrorCode) -> Option<Str> {
     (code == ErrorCode::PolicyViolation).then(|| Str::from_static(REFUSAL))
 }
 
-/// What a member's request may add.
+/// The state that a member's request may add to the coordinator, sized by the request.
 pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
     if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
 }
@@ -104,7 +106,8 @@ pub(super) async fn send_request<T>(
         result = broker.context.coordinators.call_as(group, caller(call), request, viewer) => result,
         () = read_only::quorum_lost(broker) => Err(Error::NotCoordinator),
     };
-    // A response of another kind cannot be; if it were, the client had better look again.
+    // A response of another kind should not occur. If it does, the client looks for the
+    // coordinator.
     let response = result.map_err(|error| errors::coordinator_code(&error))?;
     open(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
 }
@@ -124,7 +127,7 @@ pub(super) async fn with_quorum<T>(
     }
 }
 
-/// Asks for each of `names` in turn. A row that cannot be had is made by `missing`.
+/// Sends a request for each group in `names`, in turn. `missing` builds the row of one that fails.
 pub(super) async fn request_each<T: Wire>(
     broker: &Broker,
     call: &Call,
@@ -139,14 +142,14 @@ pub(super) async fn request_each<T: Wire>(
     describe_each(broker, call, names, describe, |name, refusal| missing(name, refusal.code)).await
 }
 
-/// What one response about several groups may hold: a request of few bytes may ask for many.
+/// Bounds the size of a response about several groups, since a small request may name many.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
     left: usize,
 }
 
 impl ResponseBudget {
-    /// For one request.
+    /// Creates the budget of one request.
     pub(super) fn new(broker: &Broker) -> Self {
         Self { left: GROUP_RESPONSE_BYTES_MAX.min(broker.hooks.pools.responses.bytes()) }
     }

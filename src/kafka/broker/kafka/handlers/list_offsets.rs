@@ -1,4 +1,5 @@
-//! ListOffsets: positions by name (start, end …) or by time (KIP-79, KIP-734).
+//! ListOffsets: finds offsets by timestamp, or special ones such as earliest and latest (KIP-79,
+//! KIP-734).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -92,7 +93,8 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
         .is_some_and(|topic| topic.bounds(requested.partition_index).pointer().is_some())
 }
 
-/// For backups and keyed sinks, which must know whether compaction has overtaken them.
+/// Adds the compaction horizon and tombstones as tagged fields. Backups and keyed sinks use them to
+/// learn whether compaction has overtaken them.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
     let hosted = common::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
     let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };

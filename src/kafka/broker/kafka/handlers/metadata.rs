@@ -1,5 +1,5 @@
-//! Metadata: brokers, topics and who leads their partitions; and topics that come to be because
-//! somebody asked for them.
+//! Metadata: lists brokers, topics and the leaders of their partitions. It also creates unknown
+//! topics that a request names, if automatic creation is allowed.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
@@ -44,7 +44,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    // The time in the queue for memory counts, so that the waits of a crowd do not add up.
+    // Time spent waiting for memory counts, so that the waits of many queued requests do not add
+    // up.
     let timeout = SUSPICION_WAIT.saturating_sub(call.received_at.elapsed());
     crate::kafka::read_only::settle(broker, call).await;
     let context = &broker.context;
@@ -99,8 +100,8 @@ fn names_leader(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) -> b
     !nodes.is_empty() && partitions.any(|partition| nodes.contains(&partition.leader_id))
 }
 
-/// Whether only unknown topics were requested. A read-only node then omits itself, so that the client
-/// asks brokers with newer metadata.
+/// Whether only unknown topics were requested. A read-only node then omits itself, so that the
+/// client asks brokers with newer metadata.
 fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
     !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
 }
@@ -291,8 +292,8 @@ fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataRespon
 pub(in crate::kafka) struct AutoCreations(Mutex<BTreeSet<TopicName>>);
 
 impl AutoCreations {
-    /// Creates the topics in the background, as far as that is not under way, and within
-    /// [`limits::AUTO_CREATIONS_IN_FLIGHT_MAX`].
+    /// Creates the topics in the background, except those that are being created already or exceed
+    /// the mutation quota or `AUTO_CREATIONS_IN_FLIGHT_MAX`.
     fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
         let partitions = usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(1);
         let fresh: Vec<TopicName> = {
@@ -319,7 +320,7 @@ impl AutoCreations {
     }
 }
 
-/// Takes the names off the list, however the creation ends.
+/// Removes its names from `AutoCreations` on drop, however the creation ends.
 struct Ends {
     broker: Arc<Broker>,
     names: Vec<TopicName>,

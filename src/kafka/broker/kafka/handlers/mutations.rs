@@ -6,8 +6,8 @@ use purlin_security::access::QuotaKind;
 
 pub(super) const EXCEEDED: &str = "controller_mutation_rate is exceeded; retry after the delay";
 
-/// Charges one topic's partitions, or rejects the topic while the quota is exceeded. Versions before
-/// `strict_since` lack the error code, and are only delayed.
+/// Charges one topic's partitions, or rejects the topic while the quota is exceeded. Versions
+/// before `strict_since` lack the error code, and are only delayed.
 pub(super) fn admit(call: &Call, strict_since: i16, partitions: usize) -> bool {
     let is_rejected = call.version >= strict_since && call.quotas.is_exceeded(QuotaKind::Mutation);
     // An invalid count is refused later, and must not cost minutes of delay.

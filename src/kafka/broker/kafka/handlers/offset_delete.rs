@@ -1,4 +1,4 @@
-//! OffsetDelete: offsets of a group are forgotten (KIP-496).
+//! OffsetDelete: deletes committed offsets of a group (KIP-496).
 
 use super::groups;
 use crate::kafka::dispatch::{Broker, Call};

@@ -1,5 +1,5 @@
-//! OffsetFetch: where groups have come to. One group up to version 7, several from version 8
-//! (KIP-709); coordinators know only the newer form.
+//! OffsetFetch: returns committed offsets, of one group up to version 7, and of several from
+//! version 8 (KIP-709). Coordinators know only the newer form.
 
 use super::groups::{self, ResponseBudget};
 use crate::kafka::dispatch::{Broker, Call};
@@ -24,7 +24,7 @@ pub(in crate::kafka) const GROUP_ERROR_SINCE: i16 = 2;
 /// First version that knows UNSTABLE_OFFSET_COMMIT.
 const UNSTABLE_SINCE: i16 = 7;
 
-/// librdkafka's `RD_KAFKA_OFFSET_STORED`. Like -1, it is no offset to other clients.
+/// librdkafka's `RD_KAFKA_OFFSET_STORED`. Other clients read it as "no offset", as they do -1.
 const OFFSET_TO_BE_FETCHED: Offset = Offset(-1000);
 
 /// Handles the request.
@@ -41,7 +41,7 @@ pub(in crate::kafka) async fn handle(
     for (done, group) in request.groups.into_iter().enumerate() {
         let result = match budget.check() {
             Ok(()) => fetch(broker, call, group, request.require_stable).await,
-            // Without rows, because the response is full.
+            // The response is full, so this group gets an error and no rows.
             Err(error_code) => {
                 let group_id = group.group_id;
                 OffsetFetchGroupResult { group_id, error_code, ..Default::default() }
@@ -55,7 +55,7 @@ pub(in crate::kafka) async fn handle(
     OffsetFetchResponse { groups: results, ..Default::default() }
 }
 
-/// Completes the details of positions, which only Purlin's tools ask for.
+/// Adds the age of the next record to the position details, which only Purlin's tools ask for.
 async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     let mut offsets = Vec::new();
     let mut rows = Vec::new();
@@ -110,9 +110,9 @@ async fn fetch(
 
 /// The result for a group whose coordinator did not respond.
 ///
-/// On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never asks it, and so never reads
-/// its partitions. It does ask again if a partition is unstable, so each is reported as such. Other
-/// clients act on the group's error, and ignore the partitions.
+/// On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never asks it, and so never
+/// reads its partitions. It does ask again if a partition is unstable, so each is reported as such.
+/// Other clients act on the group's error, and ignore the partitions.
 fn failed_group(
     version: i16,
     group: OffsetFetchGroup,
@@ -120,7 +120,7 @@ fn failed_group(
 ) -> OffsetFetchGroupResult {
     let is_passing =
         matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
-    // A coordinator would refuse more rows, too.
+    // The rows are bounded by `PARTITIONS_MAX`, as they would be on the coordinator.
     let rows: usize =
         group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum();
     let requested =
@@ -146,7 +146,7 @@ fn failed_group(
     OffsetFetchGroupResult { group_id, topics, error_code, ..Default::default() }
 }
 
-/// The older form.
+/// Serves the versions before 8, which name a single group.
 async fn one_group(
     broker: &Broker,
     call: &Call,

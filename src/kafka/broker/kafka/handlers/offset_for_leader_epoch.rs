@@ -77,7 +77,8 @@ async fn look_up(
         .mirrors()
         .source_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)
     {
-        // Without the fork, the response holds only in the epoch that the client knows.
+        // The epoch is one of a mirror's source. Until the cut-over fixes its end, the response
+        // holds only in the leader epoch that the client knows.
         let is_behind = image
             .partition(partition.topic_partition())
             .is_some_and(|state| state.leader_epoch < requested.current_leader_epoch);
@@ -96,7 +97,8 @@ async fn look_up(
         return Ok(end.map_err(|error| errors::partition_code(&error))?.unwrap_or(still_open));
     }
     if broker.context.metadata.may_be_fenced() {
-        // Whoever leads by now may have more: the client would take that for lost.
+        // Another node may lead by now and have more records, which the client would take for
+        // truncated.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let local = partition

@@ -75,7 +75,7 @@ struct TopicRows {
     topic_id: TopicId,
     target: Option<Arc<Target>>,
     rows: Vec<(PartitionIndex, Row)>,
-    /// Whether a batch has an idempotency key, so that the sender is the HTTP port.
+    /// Whether a batch has an idempotency key, which means that the sender is the HTTP port.
     has_keys: bool,
 }
 
@@ -165,7 +165,8 @@ pub(in crate::kafka) async fn handle(
 }
 
 impl Row {
-    /// A failure becomes retriable if it only follows from that of an earlier batch.
+    /// A failed row. Its error becomes retriable if it only follows from an earlier batch's
+    /// failure.
     fn failed(broker: &Broker, sent: Option<&Sent>, failure: ProduceFailure) -> Self {
         match sent.map(|sent| broker.context.partitions.rejected().failed(sent, failure.code)) {
             Some(code) if code != failure.code => {
@@ -248,7 +249,7 @@ struct Write<'a> {
     batch: Incoming,
     acks: Acks,
     sent: Option<&'a Sent>,
-    /// The topic's partitions, as the sender of an idempotency key knows them.
+    /// The topic's partition count, as the sender of an idempotency key knows it.
     known_count: Option<usize>,
 }
 

@@ -21,7 +21,7 @@ use purlin_metadata::state::configs::ConfigLayers;
 use purlin_storage::Incoming;
 use std::io;
 
-/// Decompressed size of a batch.
+/// The largest decompressed size of a batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes that are compressed between two looks at the time.
@@ -64,7 +64,7 @@ impl Storing {
         let target = self.0.target.filter(|(codec, _)| *codec != source);
         let record_bytes_max = self.0.record_bytes_max.filter(|_| source != Compression::None);
         let has_work = target.is_some() || record_bytes_max.is_some();
-        // A new frame must not hide a broken one from the log, which refuses it.
+        // Recompression must not hide broken framing from the log, which refuses such a batch.
         (has_work && batch.check_framing().is_ok()).then_some(Job {
             target,
             record_bytes_max,
@@ -111,7 +111,8 @@ impl Job {
             check_sizes(RawRecords::new(&records, count), max)?;
         }
         let Some((target, level)) = self.target else { return Ok(batch.clone()) };
-        // The records matter more than the level.
+        // If the configured level takes too long, fall back to level 1 instead of failing the
+        // write.
         let body = compress(target, level, &records)
             .or_else(|_| compress(target, 1, &records))
             .map_err(|error| {

@@ -25,7 +25,7 @@ impl<K> Default for NamedPartitions<K> {
 }
 
 impl<K: Hash + Eq> NamedPartitions<K> {
-    /// Removes the partitions that were named before, and the topics that had only such.
+    /// Removes the partitions that were named before, and the topics that this leaves empty.
     pub(super) fn remove_repeats<T>(
         &mut self,
         topics: &mut Vec<T>,
@@ -40,7 +40,8 @@ impl<K: Hash + Eq> NamedPartitions<K> {
         });
     }
 
-    /// As [`Self::remove_repeats`], where `None` means all topics. False if only repeats were named.
+    /// As [`Self::remove_repeats`], where `None` means all topics. False if only repeats were
+    /// named.
     pub(super) fn requests_more<T>(
         &mut self,
         topics: &mut Option<Vec<T>>,

@@ -39,9 +39,9 @@ pub(super) enum Target {
 /// Why one resource was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refused {
-    /// The code.
+    /// Kafka's error code.
     pub(super) code: ErrorCode,
-    /// For people.
+    /// A description of the error, for people.
     pub(super) message: String,
 }
 
@@ -69,19 +69,19 @@ pub(super) struct ResourceRequest {
     pub(super) kind: i8,
     /// Its name.
     pub(super) name: Str,
-    /// The change, as far as it makes sense.
+    /// The change, or why it could not be parsed.
     pub(super) change: Result<ConfigChange, Refused>,
 }
 
 /// What became of one resource, with the fields that both kinds of responses have.
 pub(super) struct Altered {
-    /// The code.
+    /// Kafka's error code.
     pub(super) error_code: ErrorCode,
     /// More about an error, for people.
     pub(super) error_message: Option<Str>,
-    /// As asked.
+    /// The resource's type, as in the request.
     pub(super) resource_type: i8,
-    /// As asked.
+    /// The resource's name, as in the request.
     pub(super) resource_name: Str,
 }
 
@@ -126,9 +126,8 @@ fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     }
 }
 
-/// As [`resource`], to be described. What a broker was started with only that broker knows, so it
-/// describes itself alone; what is set while it runs is the whole cluster's knowledge, and any node
-/// changes it.
+/// As [`resource`], for DescribeConfigs. Only a broker itself knows its static configs, so it
+/// describes no other broker. Dynamic configs are in the metadata, so any node can alter them.
 pub(super) fn described_resource(
     kind: i8,
     name: &str,

@@ -28,7 +28,8 @@ use purlin_metadata::Image;
 use purlin_replication::partition::{Appended, Partition};
 use purlin_security::access::{Operation, Resource, audit};
 
-/// The rest of an accepted request. An attachment appends nothing.
+/// The part of an accepted request that waits for the commit. It yields `None` for an attachment,
+/// which appends nothing.
 type Pending = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;
 
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
@@ -78,7 +79,7 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
     Outcome::Later(later.boxed())
 }
 
-/// The request's partition and batches.
+/// Validates and authorises the request, and returns its partition and batches.
 fn admit<'a>(
     broker: &Broker,
     call: &Call,
@@ -163,7 +164,8 @@ fn attach(
     attachment: Attachment,
     deadline: Instant,
 ) -> Result<Pending, ProduceFailure> {
-    // The broker reads any topic of any cluster with its own credentials.
+    // This needs a right on the cluster, because the broker's own credentials can read any topic of
+    // any cluster in the bucket.
     if !call.access.may(Operation::Alter, Resource::CLUSTER) {
         let message = "a restore from a tier needs Alter on the cluster".to_owned();
         return Err(failure(ErrorCode::ClusterAuthorizationFailed, message));
@@ -180,7 +182,8 @@ fn attach(
         let image = metadata.image();
         let name = partition.topic_partition();
         let topic = image.topic_by_id(partition.topic_id()).ok_or(ErrorCode::UnknownTopicId)?;
-        // The caller fits the groups to the end that it asked for.
+        // The caller adjusts group offsets to the end that it asked for, so the attached end must
+        // match.
         if topic.bounds(name.partition).pointer().map(|pointer| pointer.end) != Some(attachment.end)
         {
             let message = "another run has attached the partition; run the restore again";

@@ -13,10 +13,11 @@ use purlin_metadata::state::receipts::Receipts;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A deletion must go on without the bucket, for it may be what frees a full disk.
+/// The longest wait for the upload. A deletion must not depend on the bucket, because it may be
+/// what frees a full disk.
 const WAIT_MS_MAX: u64 = 10_000;
 
-/// Without a controller the deletion fails anyway, so this wait only delays that error.
+/// The longest wait for current metadata. Without a controller the deletion fails anyway.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The metadata by which to validate a deletion. The caller may just have set or lifted a topic's
@@ -35,7 +36,8 @@ pub(super) struct Shortfall {
 }
 
 impl Shortfall {
-    /// Saves what it can. The rest is refused if `keeps_unsaved`, and otherwise put on record.
+    /// Uploads what it can of `removals`. With `keeps_unsaved`, a topic that is not fully saved is
+    /// refused. Otherwise the metadata records what the bucket lacks.
     pub(super) async fn after_saving(
         broker: &Broker,
         removals: Vec<Removal>,

@@ -92,7 +92,7 @@ async fn fetch(
         delivery.begin(&call.shares, &SessionRequest { group, member, epoch, fetch })
     };
     if let Err(SessionError::LimitReached(_)) = member {
-        // Clients retry at once.
+        // Delay the error, because clients retry at once.
         sleep_until(deadline).await;
     }
     let scope = Scope { broker, call, delivery, member: member? };

@@ -14,7 +14,7 @@ use purlin_coordinator::share::Refusal;
 use purlin_coordinator::streams;
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
-/// Later heartbeats create the rest.
+/// The most topics that one heartbeat creates. Later heartbeats create the rest.
 const TOPICS_PER_HEARTBEAT_MAX: usize = 50;
 const CREATION_WAIT_MS: i32 = 1_000;
 

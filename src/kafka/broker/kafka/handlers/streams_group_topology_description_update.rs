@@ -1,4 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate: keeps an application's processor graph with its group (KIP-1331).
+//! StreamsGroupTopologyDescriptionUpdate: keeps an application's processor graph with its group
+//! (KIP-1331).
 
 use super::groups;
 use crate::kafka::dispatch::{Broker, Call};

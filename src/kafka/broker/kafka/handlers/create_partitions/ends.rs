@@ -1,7 +1,7 @@
-//! Records where a topic's partitions end, before it gets more (`types::former_ends`).
+//! Records where a topic's partitions end, before partitions are added (`types::former_ends`).
 //!
-//! The ends are stored first, so whoever sees the new partitions can read them. If the addition then
-//! fails, readers ignore the entry, and the next one replaces it.
+//! The ends are stored first, so whoever sees the new partitions can read them. If the addition
+//! then fails, readers ignore the entry, and the next one replaces it.
 
 use crate::kafka::context::Context;
 use futures::future::join_all;
@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 /// Topics whose ends are recorded at a time.
 const TOPICS_AT_ONCE: usize = 16;
 
-/// A failure does not keep a topic from growing: its sinks then order keys without the ends.
+/// Stores the ends of the topics that will grow. A failure does not keep a topic from growing: its
+/// sinks then order keys without the ends.
 pub(super) async fn record(context: &Context, wanted: &[MorePartitions]) {
     let image = context.metadata.image();
     let mut jobs = Vec::new();
@@ -53,7 +54,7 @@ async fn record_one(context: &Context, state: &State, topic: &Topic) {
     }
 }
 
-/// `None` for a partition whose leader does not respond.
+/// Each partition's high watermark, or `None` if its leader does not respond.
 async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>> {
     let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for (index, partition) in topic.partitions() {

@@ -8,7 +8,8 @@
 //! - A follower sends a consumer back by naming the leader as the preferred replica. No error code
 //!   does that for every client: franz-go stays after all but OFFSET_OUT_OF_RANGE, on which KafkaJS
 //!   resets its offset.
-//! - A consumer that has come back stays for a while, because the leader may not know why it did.
+//! - A consumer that has returned to the leader stays for a while, because the leader may not know
+//!   why the follower sent it back.
 
 use crate::kafka::fetch_session::PartitionKey;
 use crate::kafka::view::View;
@@ -68,7 +69,8 @@ impl Offers {
 
     pub(super) fn note(&self, key: &PartitionKey, now: Instant) {
         let mut offers = self.0.lock();
-        // Old offers go before the table grows, so that this costs constant time on average.
+        // Expired offers are removed only before the table grows, which costs constant time on
+        // average.
         if offers.len() == offers.capacity() {
             offers.retain(|_, made| now < *made + OFFER_EVERY);
         }

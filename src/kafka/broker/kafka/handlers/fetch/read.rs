@@ -305,7 +305,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads in read-only mode.
+    /// Reads the records that this replica knows to be committed, in read-only mode.
     async fn read_known(
         &self,
         image: &Image,
@@ -400,8 +400,8 @@ impl Reader<'_> {
         Ok((row, next))
     }
 
-    /// Records are sent in parts, unless all must be searched for zstd first, or go to a copier,
-    /// which also needs batches that a stream stops at.
+    /// Chooses how to read. Records are sent in parts, unless they must all be searched for zstd
+    /// first, or go to a copier, which also needs the batches at which a stream stops.
     fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
         let may_divide = self.version >= ZSTD_SINCE && self.audience == Audience::Consumer;
         let cursors = self.call.cursors.as_deref().filter(|_| may_divide);
@@ -463,7 +463,8 @@ impl Reader<'_> {
         if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
-        // An older leader would offer this follower again at once, so the client would starve.
+        // A leader of an older release would offer this follower again at once, and starve the
+        // client.
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);

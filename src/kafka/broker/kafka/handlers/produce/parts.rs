@@ -22,7 +22,7 @@ const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(super) struct Parts {
     /// One batch for each partition of the request, or none if the request is not divided.
     batches: VecDeque<Incoming>,
-    /// Smaller batches have been copied. Zero if the request is not divided.
+    /// The size from which a batch is a part. Smaller ones are copied. It is zero if undivided.
     part_bytes_min: usize,
     unstored_bytes: usize,
     /// Any partition that has stored a part, through which the tail cache is charged on drop.
@@ -43,7 +43,8 @@ impl Parts {
         // Only a batch that is most of a huge buffer may keep it in memory.
         let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
         let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
-        // A batch that stays in the write stage must not hold neighbours that leave it at once.
+        // A batch that stays in the write stage must not keep larger ones in memory, which skip the
+        // stage.
         let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
         let has_unstaged = sizes.clone().any(|size| size > staged_max);
         let least = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };

@@ -43,7 +43,7 @@ pub(in crate::kafka) struct Targets(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The applied metadata entries, and the reloads of settings.
+    /// The counts of applied metadata entries and of settings reloads that `targets` are valid for.
     basis: (u64, u64),
     targets: Vec<Arc<Target>>,
 }

@@ -8,8 +8,9 @@ use purlin_metadata::state::ConfigChange;
 use purlin_metadata::state::configs::share::DeadLetters;
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 
-/// The author to store. A change that sends letters or copies to a new destination needs the rights
-/// for that. Setting the same topic again takes the letters over, if the caller has them.
+/// The author to store for the group's dead letters. A change that sends letters or copies to a new
+/// destination needs the rights for that. Setting the same topic again makes the caller the author,
+/// if the caller has those rights.
 pub(super) async fn author(
     broker: &Broker,
     call: &Call,

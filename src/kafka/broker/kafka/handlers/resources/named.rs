@@ -17,7 +17,8 @@ use purlin_settings::Setting;
 const SOURCE_CLIENT_METRICS: i8 = 7;
 const SOURCE_GROUP: i8 = 8;
 
-/// Validation uses this node's image, which may be stale. A conflict brings it up to date.
+/// Attempts at one change. It is validated against this node's image, which may be stale, so a
+/// conflict is retried with the newer image.
 const ATTEMPTS: usize = 5;
 
 /// Every config of the resource, with its synonyms and documentation.
@@ -62,7 +63,8 @@ pub(in super::super) fn describe(
     resource.definitions(set).map(row).collect()
 }
 
-/// Keeps the last quarter of the capacity from users who have added much.
+/// Once three quarters of the capacity for such resources are used, refuses users who have added
+/// many.
 fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
     let is_crowded = count > named::RESOURCES_MAX / 4 * 3;
     if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_crowded) {

@@ -18,17 +18,18 @@ use purlin_base::limits::BATCH_BYTES_MAX_DEFAULT;
 
 /// How long a fetch waits for memory, if it asked for no longer wait itself.
 const MEMORY_WAIT_MS: u64 = 1_000;
-/// How long a watch that found jobs keeps its turn, so that its take is not always behind other members.
+/// How long a `Kind::Watch` fetch that found jobs delays waking the next fetch, so that its
+/// sender's following fetch is not always behind other members.
 const WATCH_TURN_MS: u64 = 20;
 
 /// How a fetch relates to the records that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A share session holds their locks.
+    /// The fetch acquires records, and a share session holds their locks.
     Session,
-    /// Receipts hold their locks.
+    /// The fetch acquires records, and receipts hold their locks.
     Receipts,
-    /// It only asks which partitions have some.
+    /// The fetch acquires nothing, and only asks which partitions have records.
     Watch,
 }
 
@@ -41,8 +42,9 @@ impl Kind {
         }
     }
 
-    /// Kafka's clients take a coordinator's error in a fetch for fatal, so the fetch tries again
-    /// itself. Without a session, an empty response must mean that there are no jobs.
+    /// Whether the fetch retries `error` itself, because Kafka's clients treat a coordinator's
+    /// error in a fetch as fatal. With receipts it does not, since an empty response must mean that
+    /// there are no jobs.
     fn retries(self, error: &Error) -> bool {
         matches!(
             (self, error),
@@ -58,7 +60,8 @@ pub(super) struct AcquireParams {
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) deadline: Instant,
-    /// Whether the worker gets no records from elsewhere with these.
+    /// Whether the worker has no records from another fetch yet, so that a last attempt may be
+    /// sent.
     pub(super) is_first: bool,
     pub(super) kind: Kind,
 }
@@ -68,12 +71,12 @@ pub(super) struct Slot {
     pub(super) id: PartitionId,
     pub(super) outcome: Option<Result<Taken, Refusal>>,
     kind: Kind,
-    /// The group may have been reset while the member was away, so the queue must be confirmed
-    /// even if it has no records.
+    /// Whether the partition is new to the session. The group may have been reset while the member
+    /// was away, so the queue must then be confirmed even if it has no records.
     is_new: bool,
     queue: Option<(Arc<Queue>, Waiting)>,
     has_records: bool,
-    /// Nothing will wake the fetch for this partition.
+    /// Whether the fetch must poll, because nothing will wake it for this partition.
     needs_poll: bool,
     /// Why the last take brought no records although there may be some. It does not end the fetch,
     /// or clients would spin through an outage of the bucket.
@@ -85,7 +88,7 @@ impl Slot {
     async fn prepare(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) {
         (self.has_records, self.needs_poll) = (false, false);
         self.unreadable = None;
-        // On every look, so that a revoked ACL also reaches a fetch that waits.
+        // This is checked each time, so that a revoked ACL also reaches a fetch that waits.
         if let Err(refusal) = scope.resolve(self.id) {
             self.outcome = Some(Err(refusal));
             return;
@@ -228,13 +231,14 @@ fn has_enough(slots: &[Slot], params: &AcquireParams) -> bool {
     let mut missing = params.bytes_min;
     params.bytes_min <= 1
         || slots.iter().filter_map(Slot::ready).any(|queue| {
-            // Taking the records reports the error.
+            // An error counts as enough, so that taking the records reports it.
             missing = missing.saturating_sub(queue.bytes_ready(missing).unwrap_or(missing));
             missing == 0
         })
 }
 
-/// Fails with the size of the first batch, if that exceeds both `least` and what it reserved.
+/// Reserves memory and acquires records from the ready slots. Fails with the size of the first
+/// batch, if that exceeds both `least` and the reservation.
 async fn take(
     scope: &Scope<'_>,
     params: &AcquireParams,

@@ -17,7 +17,8 @@ use purlin_admin_api::tags::RECEIPT_TAG;
 use purlin_base::protocol::TaggedFields;
 use purlin_base::protocol::messages::share_fetch::AcknowledgementBatch;
 
-/// `None` for a request in a share session. The tag of a ShareAcknowledge is empty.
+/// The receipt mode of a request, or `None` in a share session. A ShareAcknowledge has an empty
+/// tag.
 pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<FetchMode>, Refusal> {
     let Some(tag) = tags.get(RECEIPT_TAG) else { return Ok(None) };
     FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))

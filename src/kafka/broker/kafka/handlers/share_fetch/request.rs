@@ -72,7 +72,7 @@ impl From<delivery::Error> for Refusal {
             E::NotLeader | E::Fenced => ErrorCode::NotLeaderOrFollower,
             E::NoState => ErrorCode::UnknownTopicOrPartition,
             E::Unavailable | E::Downloading => ErrorCode::CoordinatorNotAvailable,
-            // Clients log this one with its message, and go on.
+            // Clients log this code with its message, and continue.
             E::StoreFull | E::TooManyQueues => ErrorCode::UnknownServerError,
             E::Storage(_) => ErrorCode::KafkaStorageError,
             E::Ack(AckError::PastEnd(_)) => ErrorCode::InvalidRequest,
