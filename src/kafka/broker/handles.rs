@@ -25,7 +25,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// The rules of `image`, as this node enforces them.
+    /// The access rules of `image`, as this node enforces them.
     pub fn enforced<'a>(&self, image: &'a purlin_metadata::Image) -> Enforced<'a> {
         image.enforced(self.node, &self.config)
     }
@@ -37,7 +37,7 @@ impl Core {
     }
 }
 
-/// Built once for each node.
+/// What a node's services share: its core, the metadata, the coordinators and its peers.
 #[derive(Debug)]
 pub struct Handles {
     pub core: Arc<Core>,

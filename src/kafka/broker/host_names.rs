@@ -1,4 +1,4 @@
-//! The host names that this cluster's settings and metadata vouch for.
+//! The host names that this cluster's settings and metadata list, which its HTTP ports accept.
 
 use crate::handles::Handles;
 use purlin_base::env::platform;

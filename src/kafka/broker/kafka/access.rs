@@ -33,7 +33,7 @@ pub(super) struct Restrictions {
 type LastAllowed = Mutex<Option<(u64, TopicName)>>;
 
 impl Restrictions {
-    /// `None` without an authoriser, and for super users.
+    /// The checks for `session`, or `None` without an authoriser and for super users.
     pub(super) fn of(
         policy: &Arc<Policy>,
         session: &Arc<Session>,
@@ -72,7 +72,7 @@ impl Access {
         self.0.as_ref().is_none_or(|(this, api)| decide(this, &this.metadata.image(), *api))
     }
 
-    /// Decides, and audits a denial.
+    /// Whether the sender may do `operation`. A denial is written to the audit log.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.check(|this, image, api| {
             let rules = this.enforced(image);
@@ -80,7 +80,7 @@ impl Access {
         })
     }
 
-    /// Decides silently: for listings, and for the first of two alternatives.
+    /// As `may`, but without an audit line. It serves listings, and the first of two alternatives.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.check(|this, image, _| {
             this.policy.allows(this.enforced(image), &this.session, operation, resource)
@@ -99,7 +99,7 @@ impl Access {
         })
     }
 
-    /// Create on the cluster covers every topic.
+    /// Whether the sender may create this topic. Create on the cluster covers every topic.
     pub(super) fn may_create_topic(&self, name: &str) -> bool {
         self.allows(Operation::Create, Resource::CLUSTER)
             || self.may(Operation::Create, Resource::topic(name))
@@ -144,7 +144,7 @@ impl Access {
         !self.check(|_, image, _| image.topic_by_name(name).is_some())
     }
 
-    /// Checks a topic that is given by its id, unless that is zero.
+    /// Checks `operation` on the topic with this `id`, or with this `name` if the id is zero.
     pub(super) fn check_topic(
         &self,
         operation: Operation,

@@ -241,7 +241,7 @@ pub(super) fn route<'a>(
     Ok(apis!(table))
 }
 
-/// Consumes the reader, so that only the request holds the frame.
+/// Decodes a request. It consumes the reader, so that only the request holds the frame.
 fn decode<R: Request>(broker: &Broker, call: &Call, mut reader: Reader) -> Result<R, String> {
     reader.limit_small_entries(broker.hooks.pools.items_max);
     decode_request(&mut reader, call.version)

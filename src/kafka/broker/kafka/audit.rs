@@ -79,7 +79,7 @@ pub(super) trait Audited {
     fn subjects(&self) -> Vec<String>;
 }
 
-/// The items of a request that is carried out, up to a bound.
+/// The first `CHANGES_PER_REQUEST_MAX` items, or none if the request is not carried out.
 fn list(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String> {
     let mut items = items.take_while(|_| is_carried_out);
     let mut listed: Vec<String> = items.by_ref().take(CHANGES_PER_REQUEST_MAX).collect();

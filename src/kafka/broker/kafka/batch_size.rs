@@ -13,7 +13,7 @@ use purlin_settings::broker::MEMORY_BYTES;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchSizes {
-    /// For a partition with one replica.
+    /// The largest batch in bytes for a partition with one replica.
     pub(super) single: usize,
     pub(super) replicated: usize,
 }

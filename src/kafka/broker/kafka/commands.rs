@@ -1,5 +1,5 @@
-//! Purlin's own commands. Each travels as JSON in a tagged field of a Kafka request, its *carrier*, and
-//! its reply in the same field of the response. Kafka and older releases ignore the field.
+//! Purlin's own commands. Each travels as JSON in a tagged field of a Kafka request, its *carrier*,
+//! and its reply in the same field of the response. Kafka and older releases ignore the field.
 
 use super::dispatch::{Broker, Call};
 use super::errors;
@@ -28,7 +28,7 @@ pub(super) struct Command {
 pub(super) enum Rule {
     /// A principal with Alter on the cluster.
     Administrator,
-    /// It depends on what is asked, so the handler decides.
+    /// The required right depends on the command's content, so the handler checks it.
     InHandler,
     /// A principal with Describe on the cluster.
     Observer,
@@ -121,7 +121,7 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
     response
 }
 
-/// The health report names topics, so it needs Describe.
+/// Returns the health report. It names topics, so its row requires Describe on the cluster.
 pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(reporter) = broker.hooks.reporter.clone() else { return Ok(None) };
     reply(&reporter.report().await)

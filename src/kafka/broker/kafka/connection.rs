@@ -63,7 +63,7 @@ pub(super) struct ResponseFrame {
     pub(super) deferred: Vec<Deferred>,
     /// The memory reserved for a large response, which is held until the response is written.
     pub(super) lease: Option<Lease>,
-    /// Whether the connection closes after it.
+    /// Whether the connection closes after this response.
     pub(super) is_last: bool,
 }
 
@@ -139,7 +139,7 @@ pub(super) struct ConnectionOptions {
     pub(super) write_stall_max: Duration,
 }
 
-/// What a connection holds beside its current request and response.
+/// The memory that a connection holds besides its current request and response.
 struct Backlog {
     responses: Budget,
     /// Whether the client has sent an oversized request, and so may hold the one permit for those.
@@ -162,7 +162,8 @@ enum QueuedOutcome {
 /// The handled requests, in the order in which their responses are written.
 struct Queue {
     receiver: mpsc::Receiver<Queued>,
-    /// The requests without a response yet, if others may overtake them.
+    /// The requests that still wait for their response. Only a pipe has this, since its responses
+    /// may overtake each other.
     waiting: Option<FuturesUnordered<BoxFuture<'static, Queued>>>,
 }
 
@@ -281,7 +282,8 @@ async fn read_requests(
         };
         let next = async {
             if sends_large_batch {
-                // The client's next request could wait for that response's memory, and so evict it.
+                // Wait until the large response is written. Otherwise the client's next request
+                // could wait for that response's memory, and so evict its own connection.
                 drop(backlog.responses.take(backlog.responses.bytes()).await);
             }
             if let Some(left) = service.muted_for() {
@@ -378,7 +380,7 @@ async fn write_responses(
         }
         let left = AtomicUsize::new(outbox.output.bytes());
         let watch = options.pools.responses.watch(outbox.in_flight.iter().flat_map(|paid| &paid.1));
-        // No request is read behind a large batch, so these are all that the connection holds.
+        // No request is read while a large batch is written, so the connection holds no others.
         let holds_requests = !watch.has_large_batch()
             || outbox.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
         let eviction = async {

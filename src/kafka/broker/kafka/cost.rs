@@ -44,10 +44,10 @@ pub(super) fn builder_threads() -> usize {
     (cores() / 2).max(2)
 }
 
-/// The share of the CPU for work that grows with the cluster.
+/// Limits the threads that build responses whose size grows with the cluster.
 #[derive(Debug)]
 pub(super) struct Builders {
-    /// Their owners are the kinds of work, so that a crowd with one request leaves turns to others.
+    /// Turns are shared by kind of work, so that many requests of one kind leave turns for others.
     turns: Turns,
 }
 
@@ -72,7 +72,7 @@ impl Builders {
             if let Poll::Ready(output) = polled {
                 return output;
             }
-            // The work has this task's waker.
+            // `work` has registered this task's waker, so yielding here loses no wake-up.
             futures::pending!();
         }
     }

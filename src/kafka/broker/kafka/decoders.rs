@@ -1,7 +1,9 @@
-//! Turns for work whose cost a producer controls: decompression, validation and recompression.
+//! Limits the CPU and memory of work whose cost a producer controls: decompression, validation and
+//! recompression. Such work runs only while it has a *turn*, which is a permit that owners share
+//! fairly.
 //!
-//! Work begins with a small budget of memory. What exceeds it starts again in a second queue, so
-//! that a few huge batches delay only each other.
+//! Work begins with a small budget of memory. Work that exceeds it starts again in a second queue,
+//! so that a few huge batches delay only each other.
 
 use purlin_base::env::spawn;
 use purlin_base::env::turns::{Turn, Turns};

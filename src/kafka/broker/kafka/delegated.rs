@@ -1,7 +1,7 @@
 //! Connections that a node opens for a caller whom it has authenticated itself.
 //!
-//! They arrive from this process or through the rpc port, never through a listener. From then on they
-//! are served like any other, so ACLs, quotas and the audit log apply to the caller.
+//! They arrive from this process or through the rpc port, never through a listener. From then on
+//! they are served like any other, so ACLs, quotas and the audit log apply to the caller.
 
 use super::connection::{self, ConnectionOptions};
 use super::dispatch::{Broker, Requests};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// The memory budget allows one connection for each this many bytes.
+/// One delegated connection is allowed for each this many bytes of the memory budget.
 const BUDGET_BYTES_EACH: u64 = 32 * 1024;
 const CONNECTIONS_MAX: u64 = 100_000;
 
@@ -28,7 +28,7 @@ const HOST_PREFIX: &str = "node-";
 #[derive(Debug, Default)]
 pub struct Delegated {
     serving: Mutex<Option<Arc<Serving>>>,
-    /// Each connection of the HTTP port holds a clone.
+    /// Counts the connections of the HTTP port, each of which holds a clone.
     sockets: Arc<()>,
 }
 
@@ -51,7 +51,8 @@ impl Drop for Closing<'_> {
 }
 
 impl Delegated {
-    /// Its sessions see brokers by id, whatever those advertise. Real listeners have upper-case names.
+    /// The listener name of delegated sessions, which see brokers by id and not by their advertised
+    /// addresses. It cannot collide with a real listener, whose name is in upper case.
     pub const LISTENER: &str = "http";
 
     /// The host that stands for a node on [`Self::LISTENER`].
@@ -105,8 +106,9 @@ impl Delegated {
         });
     }
 
-    /// Applies the connection quota to a socket of the HTTP port, and takes its descriptor from those
-    /// of Kafka clients until the result is dropped.
+    /// Applies the connection quota to a socket of the HTTP port, and returns `None` if it must
+    /// close. Until the result is dropped, the socket counts against the file descriptors of Kafka
+    /// clients.
     pub async fn admit_socket(&self, address: IpAddr) -> Option<Arc<()>> {
         let serving = self.serving.lock().clone();
         match serving {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One task follows the metadata, so that other changes wake no connection.
+/// Signals possible deletions of users. One task follows the metadata, so that other changes wake
+/// no connection.
 #[derive(Debug, Default)]
 pub(super) struct UserDeletions(watch::Sender<()>);
 
@@ -13,7 +14,8 @@ impl UserDeletions {
         self.0.subscribe()
     }
 
-    /// Never ends. It looks at every applied entry, because a subscription omits changes of users.
+    /// Signals whenever a user may have been deleted, and never returns. It checks each new image
+    /// itself, because a metadata subscription omits changes of users.
     pub(super) async fn follow(&self, metadata: &purlin_metadata::Handle) {
         let mut earlier = Arc::clone(metadata.image().state().access());
         loop {

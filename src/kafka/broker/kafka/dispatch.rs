@@ -58,7 +58,7 @@ pub(super) struct Broker {
 }
 
 impl Broker {
-    /// Shared state around a context.
+    /// Creates the state that all connections share.
     pub(super) fn new(context: Context, hooks: super::Hooks) -> Self {
         Self {
             policy: Arc::new(context.config.access_policy()),
@@ -108,7 +108,7 @@ pub(super) struct Call {
     /// The positions at which this connection's reads of older records continue. Only a fetch has
     /// them, and not under a tap, because records that a tap inspects cannot be sent in parts.
     pub(super) cursors: Option<Arc<Cursors>>,
-    /// Tells a transactional producer's late requests from its new ones.
+    /// Distinguishes a transactional producer's late requests from its new ones.
     pub(super) connection: Arc<late::Connection>,
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
     /// error to the application.
@@ -131,8 +131,8 @@ impl Call {
         }
     }
 
-    /// The connection of a transactional request. A client that cannot prove itself alive by
-    /// repeating the request is taken to be so, unless it has used a newer connection.
+    /// The connection of a transactional request. A client that cannot prove that it is alive by
+    /// repeating the request counts as alive, unless it has used a newer connection.
     pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
         if !self.can_repeat {
             self.connection.confirm();
@@ -205,7 +205,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// For a new connection, which is not authenticated yet.
+    /// Creates the state of a new connection, which is not authenticated yet.
     pub(super) fn new(broker: Arc<Broker>, peer: IpAddr, listener: Arc<str>) -> Self {
         let address = peer.to_canonical();
         Self {
@@ -248,7 +248,8 @@ impl Service for Requests {
         self.broker.hooks.sockets.add(socket);
     }
 
-    /// A producer with acks=0 may close its connection right after sending.
+    /// True for Produce, because a producer with acks=0 may close its connection right after
+    /// sending.
     fn outlives_peer(&self, frame: &[u8]) -> bool {
         frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
     }
@@ -276,7 +277,7 @@ impl Service for Requests {
     }
 }
 
-/// How often a request looks whether the clock has settled after a jump.
+/// How often a request checks whether the clock has settled after a jump.
 const CLOCK_POLL: Duration = Duration::from_millis(5);
 
 impl Requests {

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a code is only sent where Kafka sends it. Clients treat others as fatal: Java ends a
 //! consumer on REQUEST_TIMED_OUT in a fetch, and producers lose count of their sequences on
-//! UNKNOWN_SERVER_ERROR in a produce. "Don't know" is therefore NOT_LEADER_OR_FOLLOWER, after
-//! which clients look again.
+//! UNKNOWN_SERVER_ERROR in a produce. An unknown outcome is therefore NOT_LEADER_OR_FOLLOWER, after
+//! which clients refresh their metadata and retry.
 
 use super::fetch_session::SessionError;
 use purlin_base::protocol::ErrorCode;
@@ -15,13 +15,13 @@ use purlin_storage::{AppendError, KeyError, RecordError};
 /// Why a batch was not taken, as Produce reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ProduceFailure {
-    /// The code.
+    /// Kafka's error code.
     pub(super) code: ErrorCode,
-    /// About the batch, for people (Produce 8 and later).
+    /// A description of the batch's error, for people (Produce 8 and later).
     pub(super) message: Option<String>,
     /// Errors of single records, by their index in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
-    /// The age of the idempotency key whose expiry makes room for a refused one.
+    /// If there are too many idempotency keys, the age of the one whose expiry will make room.
     pub(super) key_age_ms: Option<u32>,
 }
 
@@ -52,7 +52,7 @@ impl From<KeyError> for ProduceFailure {
     }
 }
 
-/// The code for what a partition said.
+/// The code for a partition's error.
 pub fn partition_code(error: &partition::Error) -> ErrorCode {
     use partition::Error as E;
     match error {
@@ -92,10 +92,11 @@ fn append_code(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// What Produce reports for what a partition said.
+/// What Produce reports for a partition's error.
 pub(super) fn produce_failure(error: &partition::Error, version: i16) -> ProduceFailure {
     let code = match partition_code(error) {
-        // Clients of that age don't know the code, and look for the leader again on this one.
+        // Produce 3 and older lack this code. The substitute makes clients look for the leader
+        // again.
         ErrorCode::KafkaStorageError if version <= 3 => ErrorCode::NotLeaderOrFollower,
         code => code,
     };
@@ -114,7 +115,7 @@ pub(super) fn produce_failure(error: &partition::Error, version: i16) -> Produce
 pub(super) fn fetch_code(error: &partition::Error, version: i16) -> ErrorCode {
     match partition_code(error) {
         ErrorCode::KafkaStorageError if version <= 5 => ErrorCode::NotLeaderOrFollower,
-        // None of Fetch's codes, and fatal in the Java client.
+        // Fetch does not use this code, and the Java client treats it as fatal.
         ErrorCode::RequestTimedOut => ErrorCode::NotLeaderOrFollower,
         code => code,
     }
@@ -139,7 +140,7 @@ pub(super) fn metadata_code(error: &purlin_metadata::Error) -> ErrorCode {
     match error {
         E::NotController { .. } => ErrorCode::NotController,
         E::TooLarge { .. } => ErrorCode::InvalidRequest,
-        // Retriable, and honest: the change may have happened.
+        // This code is retriable, and tells the client that the change may have happened.
         E::Overloaded | E::Timeout(_) | E::Unknown(_) | E::Stopped | E::Failed(_) => {
             ErrorCode::RequestTimedOut
         }

@@ -13,7 +13,7 @@ pub(super) fn size_class(bytes: usize) -> usize {
     (bytes.max(1).ilog2() as usize / 2).min(SIZE_CLASSES - 1)
 }
 
-/// Clones share the budget.
+/// A memory budget that queues by size class and owner. Clones share the budget.
 #[derive(Debug, Clone)]
 pub(super) struct FairBudget {
     budget: Budget,

@@ -43,7 +43,7 @@ const FINAL_EPOCH: i32 = -1;
 pub(super) enum TopicRef {
     /// By id: Fetch 13 and later.
     Id(TopicId),
-    /// By name. Not checked: it may be no topic's name at all.
+    /// By name. The name is not validated, so it may be illegal or unknown.
     Name(Arc<str>),
 }
 
@@ -162,7 +162,7 @@ pub(super) struct SessionCache {
 #[derive(Debug, Default)]
 struct Inner {
     sessions: HashMap<i32, Session>,
-    /// Over all sessions.
+    /// The number of partitions over all sessions.
     partitions: usize,
 }
 
@@ -189,7 +189,7 @@ struct Ordered {
 #[derive(Debug, Clone, Copy)]
 struct Cached {
     wanted: Wanted,
-    /// What the client was told last; `NONE` forces a response.
+    /// The high watermark that the client was last sent. `NONE` forces a response.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
@@ -240,7 +240,7 @@ impl Cached {
     fn note(&mut self, seen: &Seen) -> bool {
         let changed = self.high_watermark != seen.high_watermark
             || self.log_start_offset != seen.log_start_offset;
-        // After an error the next response counts as changed, so that the client learns it is over.
+        // After an error the next response counts as changed, so that the client sees the recovery.
         self.high_watermark = if seen.has_error { Offset::NONE } else { seen.high_watermark };
         self.log_start_offset = seen.log_start_offset;
         changed || seen.has_records || seen.has_error || seen.has_news
@@ -258,7 +258,7 @@ impl Default for SessionCache {
 }
 
 impl SessionCache {
-    /// A cache with capacity for so many sessions, and partitions over all of them.
+    /// A cache for at most `sessions_max` sessions, with `partitions_max` partitions in total.
     pub(super) fn new(sessions_max: usize, partitions_max: usize) -> Self {
         Self { inner: Mutex::default(), sessions_max, partitions_max }
     }
@@ -289,7 +289,8 @@ impl SessionCache {
         inner.resume(request, self.partitions_max)
     }
 
-    /// The due partitions of an incremental fetch. Empty for any other: its plan lists them all.
+    /// The due partitions of an incremental fetch. It is empty for other fetches, whose plan lists
+    /// all.
     pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, Wanted)> {
         let PlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
         self.inner
@@ -431,15 +432,15 @@ impl Inner {
             return Ok(Plan::whole(request.wanted, PlanKind::Sessionless));
         }
         if self.partitions > partitions_max {
-            // It outgrew the bound: the client starts again, and is answered without a session.
+            // The session exceeds the bound, so the client has to start again with a full fetch.
             self.remove(id);
             return Err(SessionError::NotFound);
         }
         Ok(Plan { wanted: Vec::new(), partition_count: after, watch, kind })
     }
 
-    /// Makes room for a session of `size` partitions at the cost of one that is unused, or of one
-    /// that is smaller and was there for a while.
+    /// Evicts a session to make room for one of `size` partitions: an idle one, or else an old one
+    /// that is no larger. Returns whether it found one.
     fn evict_for(&mut self, size: usize, now: Instant) -> bool {
         let age_min = Duration::from_millis(FETCH_SESSION_IDLE_MS);
         let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
@@ -461,7 +462,7 @@ impl Inner {
     }
 }
 
-/// Each partition once: a client that names one twice means the last.
+/// Removes duplicates. If a client names a partition twice, its last entry counts.
 fn last_of_each(wanted: Vec<(PartitionKey, Wanted)>) -> Vec<(PartitionKey, Wanted)> {
     let mut indexes: HashMap<PartitionKey, usize> = HashMap::with_capacity(wanted.len());
     let mut out: Vec<(PartitionKey, Wanted)> = Vec::with_capacity(wanted.len());

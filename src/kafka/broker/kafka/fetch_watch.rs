@@ -24,7 +24,7 @@ const FETCH_SCAN_MS_MAX: u64 = 5_000;
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Basis {
-    /// Covers topics, leaders, racks and ACLs.
+    /// The version of the metadata, which covers topics, leaders, racks and ACLs.
     pub(super) applied_count: u64,
     pub(super) version: i16,
     pub(super) isolation: Isolation,
@@ -59,7 +59,7 @@ impl Changes {
     fn take(&self) -> Vec<PartitionKey> {
         let mut keys = self.keys.lock();
         let taken = keys.drain().collect();
-        // Draining takes time by capacity.
+        // Draining takes time in proportion to the capacity, so keep that small.
         keys.shrink_to(limits::CONNECTION_ROWS_KEPT);
         taken
     }
@@ -106,8 +106,8 @@ impl Watch {
         self.changes.keys.lock().insert(key.clone());
     }
 
-    /// Marks the partition at its first change after `seen`. If it has too many watchers, this marks
-    /// it at once and returns false: the caller must poll.
+    /// Marks the partition at its first change after `seen`. If it has too many watchers, this
+    /// marks it at once and returns false: the caller must poll.
     pub(super) fn watch(
         &self,
         key: &PartitionKey,

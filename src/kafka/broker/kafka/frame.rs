@@ -82,7 +82,7 @@ pub(super) type Leases = (Lease, Lease, Option<Lease>);
 pub(super) struct Frame {
     /// The bytes after the length.
     pub(super) bytes: Bytes,
-    /// These are held until the response is written.
+    /// The request's leases, which are held until the response is written.
     pub(super) leases: Leases,
     /// The lease from [`Intake::admit_estimated`], which is held until the request is handled.
     pub(super) admission: Option<Lease>,
@@ -134,7 +134,8 @@ pub(super) struct FrameReader<R> {
     socket: R,
     buffer: BytesMut,
     idle: Alarm,
-    /// The size of the last large frame. A similar one is allocated at once, and not by copies.
+    /// The size of the last large frame. A similar frame gets its whole buffer at once, without
+    /// regrowing.
     last_large: usize,
     budgets: FrameBudgets,
     options: FrameOptions,
@@ -284,7 +285,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {
-            // A small batch that is cached would keep the pages that the dropped one has touched.
+            // Copy the rest. Otherwise a small cached batch would keep the pages that the dropped
+            // batch touched.
             frame = BytesMut::from(&frame[..]);
         }
         self.last_large = length;

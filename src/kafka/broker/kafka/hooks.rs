@@ -1,4 +1,4 @@
-//! What the client port shares with the node's health checks.
+//! The services and state that the client port shares with the rest of the node.
 
 use super::tiered_storage::{Saver, TieredStorage};
 use futures::future::BoxFuture;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// Given to [`super::serve`].
+/// What the node gives to [`super::serve`] besides the context. An absent service is `None`.
 #[derive(Debug, Default)]
 pub struct Hooks {
     pub registry: Option<Arc<dyn super::Registry>>,
@@ -33,14 +33,15 @@ pub struct Hooks {
     pub tap: Option<Arc<dyn super::Tap>>,
 }
 
-/// A committed offset, after its partition.
+/// A partition, and an offset that was committed for it.
 pub type CommittedAt = ((TopicId, PartitionIndex), Offset);
 
 /// The source of the node's health report, and of what is measured on demand.
 pub trait Reporter: fmt::Debug + Send + Sync {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
     fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
-    /// The age of the next record after each of these offsets, in milliseconds, where that is known.
+    /// The age of the next record after each of these offsets, in milliseconds, where that is
+    /// known.
     fn ages_ms(self: Arc<Self>, offsets: Vec<CommittedAt>) -> BoxFuture<'static, Vec<Option<i64>>>;
     /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
     fn mirror(&self, session: Arc<Session>, request: &[u8]) -> BoxFuture<'static, Vec<u8>>;
@@ -50,7 +51,7 @@ pub trait Reporter: fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub struct ClientSockets {
     clients: Mutex<Vec<Client>>,
-    /// Each connection that has produced holds a clone.
+    /// Counts the connections that have produced, each of which holds a clone.
     producers: Arc<()>,
 }
 

@@ -35,11 +35,11 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// How many connections there may be.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConnectionCaps {
-    /// Of all addresses together.
+    /// The cap for all addresses together.
     pub(super) total: usize,
-    /// Of the address that is connecting.
+    /// The cap for the address that is connecting.
     pub(super) per_address: usize,
-    /// New ones a second, at least 1.
+    /// The most new connections per second, at least 1.
     pub(super) per_second: u64,
 }
 
@@ -140,7 +140,7 @@ pub(super) async fn accept_all<F, S>(
     S: Future<Output = ()> + Send + 'static,
 {
     let census = Arc::new(Census { counts: Mutex::default(), metrics });
-    // Closed once every connection dropped its end.
+    // This channel closes once every connection has dropped its sender.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let refusal_reported = AtomicBool::new(false);
     let mut rate = AcceptRate::new();

@@ -143,9 +143,11 @@ impl Port {
         let run = pin!(connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()));
         tokio::select! {
             biased;
-            // First, so that a waiting fetch gets no records that arrive after the deletion.
+            // This is polled first, so that a waiting fetch gets no records after its user's
+            // deletion.
             () = gate.revoked(), if listener.sasl.is_some() => {}
-            // Its reader wakes its writer.
+            // The connection's reader wakes its writer, which `repolled` does without the
+            // scheduler.
             () = repolled(run) => {}
             () = expiry => {}
         }
@@ -161,7 +163,7 @@ async fn overdue(eviction: impl Future<Output = bool>) -> (&'static str, &'stati
     }
 }
 
-/// With `identifies`, the client's certificate gives the principal.
+/// Does the TLS handshake. With `identifies`, the client's certificate gives the principal.
 async fn handshake(
     tls: &Tls,
     socket: TcpStream,

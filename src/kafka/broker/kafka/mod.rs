@@ -85,7 +85,7 @@ use purlin_base::env::shutdown::Shutdown;
 
 /// Milliseconds that a frame may stand still while it arrives.
 const FRAME_STALL_MS_MAX: u64 = 30_000;
-/// Milliseconds without progress after which a reader is given up.
+/// Milliseconds that a client may read nothing of its responses before it is disconnected.
 const WRITE_STALL_MS_MAX: u64 = 60_000;
 
 /// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It

@@ -35,7 +35,7 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Gives each of `rests` that is not empty the next of `positions`.
+    /// Pairs each non-empty entry of `rests` with the next of `positions`.
     pub(super) fn at(positions: &[usize], rests: Vec<Vec<Part>>) -> Vec<Self> {
         let rests = rests.into_iter().filter(|parts| !parts.is_empty());
         positions.iter().zip(rests).map(|(&position, parts)| Self { position, parts }).collect()

@@ -29,9 +29,9 @@ pub struct Pools {
     pub(super) items_max: usize,
     pub(super) batch_sizes: BatchSizes,
     pub(super) decoders: Decoders,
-    /// Searches by time decompress a batch on a blocking thread.
+    /// Limits searches by timestamp in local partitions, which decompress on a blocking thread.
     pub(super) local_lookups: Turns,
-    /// Those in tiered partitions mostly wait for the bucket.
+    /// Limits searches by timestamp in tiered partitions, which mostly wait for the bucket.
     pub(super) tiered_lookups: Turns,
     pub(super) evictions: AtomicU64,
 }
@@ -73,11 +73,12 @@ impl Pools {
         ]
     }
 
-    /// Connections that were closed for their memory.
+    /// The number of connections that were closed to free memory, or for lack of it.
     pub fn evictions(&self) -> u64 {
         self.evictions.load(Ordering::Relaxed)
     }
 
+    /// Resolves once requests wait for memory that nobody gives back.
     pub(super) async fn request_stagnation(&self, is_oversize: bool) {
         self.intake.stagnation(&self.requests, is_oversize).await;
     }

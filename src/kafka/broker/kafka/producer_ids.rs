@@ -20,7 +20,7 @@ use purlin_metadata::state::{AllocateProducerIds, Command};
 #[derive(Debug)]
 pub(super) struct ProducerIds {
     blocks: Mutex<VecDeque<Range<i64>>>,
-    /// One block is asked for at a time.
+    /// A single permit, so that only one block is requested at a time.
     refill: Semaphore,
 }
 
@@ -43,7 +43,7 @@ impl ProducerIds {
         }
         let block = allocate(context).await?;
         self.blocks.lock().push_back(block);
-        // A block that holds nothing at all is refused below rather than asked for in a loop.
+        // An empty block gives a retriable error, so that this never asks in a loop.
         self.take().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
@@ -76,7 +76,7 @@ async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
         Ok(other) => unreachable!("AllocateProducerIds returned an unexpected result: {other:?}"),
         Err(error) => {
             purlin_base::warn!(%error, code = %errors::metadata_code(&error), "no producer ids");
-            // The code that producers wait on: others end an idempotent producer.
+            // Producers retry on this code. Other codes are fatal for an idempotent producer.
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
     }

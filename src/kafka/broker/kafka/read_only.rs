@@ -71,7 +71,8 @@ impl ReadOnly {
 }
 
 /// Holds a new client's Metadata request until the controller responds or read-only mode starts.
-/// A frozen leader accepts connections, so a client that was sent there would wait out its own timeout.
+/// A frozen leader accepts connections, so a client that was sent there would wait out its own
+/// timeout.
 pub(super) async fn settle(broker: &Broker, call: &Call) {
     if call.referrals.opened_while_impending.swap(false, Ordering::Relaxed) {
         let mut is_impending = broker.hooks.read_only.is_impending.subscribe();
@@ -251,7 +252,8 @@ impl<'a> Mode<'a> {
     }
 
     /// Records a fetch at the local end, and returns whether the client has waited there for long
-    /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the end.
+    /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the
+    /// end.
     pub(super) fn has_lingered(&self, name: &TopicPartition, offset: Offset) -> bool {
         if !self.is_without_quorum() {
             return false;
@@ -285,7 +287,7 @@ pub(super) struct Referrals {
     /// Opened while read-only mode was impending. Cleared by the first Metadata request.
     opened_while_impending: AtomicBool,
     turns: AtomicUsize,
-    /// Bounded by the replicas on this node.
+    /// The referral state of each partition. The replicas on this node bound its size.
     partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
 }
 
@@ -302,13 +304,14 @@ struct Entry {
 enum Referral {
     #[default]
     None,
-    /// Begins with the next Metadata request, whenever the client's backoff allows that.
+    /// The referral begins with the next Metadata request, whenever the client's backoff allows
+    /// that.
     Pending,
     Until(Instant),
 }
 
 impl Referrals {
-    /// For a connection that opens now.
+    /// Creates the state of a connection that opens now.
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
             opened_without_quorum: is_without_quorum(broker),

@@ -25,7 +25,7 @@ pub trait Registry: Debug + Send + Sync {
 /// Why a batch did not pass validation.
 #[derive(Debug)]
 pub enum Rejection {
-    /// Each record's index in the batch, and the reason.
+    /// Some records are invalid. Each entry has the record's index in the batch, and the reason.
     Records(Vec<(usize, String)>),
     Malformed(String),
     /// It decompresses to more than this many bytes.

@@ -1,23 +1,26 @@
-//! The memory of responses on their way out, and which reader has to give it up.
+//! Budgets the memory of responses that are being written, and decides which slow client is
+//! disconnected to free it.
 //!
 //! Invariant: large batches queue among themselves for three quarters of the pool, however large
 //! they are. So other readers neither wait for them, nor cause their eviction. A batch that is
 //! cached, or fits the lease that its fetch got at once, does not count as large.
 //!
-//! A response without records reserves its estimated size. A large one queues with the large batches,
-//! and a modest one for another eighth of the pool. One that had no estimate never waits.
+//! A response without records reserves its estimated size. A large estimate queues with the large
+//! batches, and a small (*modest*) one for another eighth of the pool. A response that had no
+//! estimate never waits.
 
 use super::budget::{Budget, Lease};
 use super::fair_budget::FairBudget;
 use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
 
-/// Steps of [`FRAME_STEP_MS_MAX`], at the reader's current rate.
+/// A reader may count as slow if, at its current rate, the rest of the write needs more than this
+/// many steps of [`FRAME_STEP_MS_MAX`].
 const WRITE_STEPS_MAX: usize = 4;
 
 /// Progress that a reader may save up, since a socket's buffer empties in bursts.
 const CREDIT_BYTES_MAX: usize = 3 * FRAME_STEP_BYTES;
 
-/// A larger estimate is never modest.
+/// The largest estimate that may count as modest.
 const MODEST_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug)]
@@ -127,7 +130,8 @@ pub(super) struct Watch<'a> {
     leased: usize,
     has_large: bool,
     credit: usize,
-    /// Small responses, and the rows around records, count once they stay.
+    /// A lease for the unwritten bytes that have none, such as small responses and the rows around
+    /// records. It is taken once the write has lasted a step.
     debt: Option<Lease>,
 }
 
@@ -145,7 +149,8 @@ impl Watch<'_> {
         self.debt = pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
         let is_needed = self.debt.is_none() || pool.has_waiters() || overdraft.held() > 0;
         if self.has_large {
-            // A retry cannot be smaller, so two readers with a deadline would evict each other for ever.
+            // A large batch has no deadline, only a minimum rate. Its retry cannot be smaller, so
+            // two readers with a deadline would evict each other for ever.
             let credit = (self.credit + sent).min(CREDIT_BYTES_MAX);
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
             let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;

@@ -53,13 +53,13 @@ pub(super) struct Gate<'a> {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Held until the first login.
+    /// The connection's entry among the pending logins, which is held until the first login.
     pending: Option<PendingLogin>,
     /// Requests before the first login.
     early_requests: u32,
     attempt: Option<Box<Attempt>>,
     session: Option<Session>,
-    /// Set after a response that must be the last.
+    /// The reason to close the connection, set after a response that must be the last.
     closing: Option<String>,
     /// The rules in which the login in progress has looked up its user.
     consulted: Option<Arc<Rules>>,
@@ -84,7 +84,7 @@ struct Session {
     user: String,
     expires: Option<Instant>,
     renewable: Instant,
-    /// The rules that had its password. A token's session has none.
+    /// The rules in which the user's password was found. A token's session has none.
     rules: Option<Arc<Rules>>,
 }
 
@@ -95,7 +95,7 @@ enum Reply {
         lifetime_ms: u64,
     },
     Refusal(ErrorCode, String),
-    /// Clients retry after a closed connection, but give up after a refusal.
+    /// Close without a response, because clients retry after that, but give up after a refusal.
     Close(&'static str),
 }
 

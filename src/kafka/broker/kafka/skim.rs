@@ -9,9 +9,9 @@ use bytes::{Buf as _, BufMut as _, BytesMut};
 use purlin_base::protocol::ApiKey;
 use purlin_base::protocol::records::BatchHeader;
 
-/// A smaller batch may be complete before it is seen.
+/// The smallest batch that can be dropped. A smaller one may have arrived whole before it is seen.
 const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;
-/// Bounds the work of one look, which starts at the front each time.
+/// The most fields that one pass steps over. Each pass starts at the front of the request.
 const FIELDS_MAX: usize = 16 * 1024;
 const FLEXIBLE_SINCE: i16 = 9;
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -53,10 +53,11 @@ pub(super) fn truncate_oversized(
 
 /// The batch within which a partial request ends.
 struct Arriving {
-    /// Where its length field begins.
+    /// The distance from the start of its length field to the end of the received bytes.
     from_end: usize,
     bytes: usize,
-    /// Of the large batches before it. Small ones do not count, or they could put it off for ever.
+    /// The bytes of the large batches before it. Small ones do not count, or they could make it
+    /// fail on every retry.
     earlier_bytes: usize,
     /// Whether the producer reads the response.
     can_retry: bool,
@@ -70,7 +71,7 @@ struct Fields<'a> {
 }
 
 impl Fields<'_> {
-    /// Stops at the first byte of the batch.
+    /// Finds the batch that is arriving, and stops at its first byte.
     fn arriving(&mut self) -> Option<Arriving> {
         self.rest.try_get_i16().ok().filter(|key| *key == ApiKey::Produce.to_i16())?;
         let version = self.rest.try_get_i16().ok()?;

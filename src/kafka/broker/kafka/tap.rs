@@ -1,4 +1,5 @@
-//! Lets `purlin dev --chaos` see the requests of clients, after TLS and the login, and lose responses.
+//! Lets `purlin dev --chaos` see the requests of clients, after TLS and the login, and lose
+//! responses.
 //!
 //! Other nodes have no tap.
 
@@ -11,7 +12,8 @@ use std::sync::Arc;
 
 /// Observes a node's client connections.
 pub trait Tap: fmt::Debug + Send + Sync {
-    /// The result is dropped when the connection ends. `shutdown` tells whether a stop of the node ended it.
+    /// Begins to observe a connection. The result is dropped when the connection ends, and
+    /// `shutdown` tells whether a stop of the node ended it.
     fn connect(self: Arc<Self>, shutdown: Shutdown) -> Box<dyn TappedConnection>;
 }
 
@@ -23,9 +25,11 @@ pub trait TappedConnection: fmt::Debug + Send + Sync {
 
 /// A tap's interest in one response.
 pub struct Interest {
-    /// Then no later request is handled before `inspect` has returned.
+    /// Whether the response may be dropped. If so, no later request is handled before `inspect`
+    /// returns.
     pub may_lose: bool,
-    /// Gets the response without its length. With `may_lose`, true closes the connection instead of sending it.
+    /// Gets the response without its length. With `may_lose`, true closes the connection instead of
+    /// sending it.
     pub inspect: Box<dyn FnOnce(Bytes) -> bool + Send>,
 }
 

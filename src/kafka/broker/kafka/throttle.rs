@@ -13,10 +13,10 @@ use purlin_base::metrics;
 use purlin_base::protocol::Str;
 use purlin_security::access::{Limit, Meters, QuotaKind, Rules, Session};
 
-/// Milliseconds of its quota that one fetch may return.
+/// One fetch may return the bytes that its quota allows in this many milliseconds.
 const FETCH_SHARE_MS: u64 = 250;
-/// Debt in milliseconds beyond which a fetch gets no records. Below it, the connections of one owner
-/// take turns.
+/// Debt in milliseconds beyond which a fetch gets no records. Below it, the connections of one
+/// owner take turns.
 const FETCH_DEBT_MS_MAX: u64 = 2000;
 /// Longest wait of a new connection for its quota, in milliseconds. Beyond it, it is closed.
 const CONNECTION_DELAY_MS_MAX: u64 = 1000;

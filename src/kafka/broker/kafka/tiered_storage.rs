@@ -19,8 +19,9 @@ pub(crate) const FETCH_WAIT_MS: u64 = 500;
 /// Partitions of one request that are looked up at once.
 pub const LOOKUPS_MAX: usize = 32;
 
-/// Kafka Streams deletes what it has consumed of these topics twice a minute. That is no mistake
-/// to undo, and saving it would cost an upload or a restore point each time.
+/// The suffix of topics from which Kafka Streams deletes consumed records twice a minute. Nobody
+/// needs to undo those deletions, and saving the records would cost an upload or a restore point
+/// each time.
 const PURGED_SUFFIX: &str = "-repartition";
 
 /// Serves the requests that concern the bucket.
@@ -71,7 +72,7 @@ pub trait Saver: std::fmt::Debug + Send + Sync {
 pub struct Removal {
     pub topic: TopicId,
     pub index: PartitionIndex,
-    /// `None` if the topic is deleted.
+    /// The offset below which records are deleted, or `None` if the whole topic is deleted.
     pub upto: Option<Offset>,
 }
 

@@ -12,7 +12,8 @@ pub(super) async fn serve(Input { broker, call, json, .. }: Input<'_>) -> Outcom
                     --secure in docs/securing/SECURITY.md";
         return refuse(ErrorCode::SecurityDisabled, text);
     };
-    // During a migration anonymous clients may do all else, but a token gives access for good.
+    // During a migration, anonymous clients may do everything else. But a token gives lasting
+    // access.
     if call.session.principal == Principal::anonymous() {
         let text = "this needs a login; pass --command-config with admin.properties";
         return refuse(ErrorCode::ClusterAuthorizationFailed, text);

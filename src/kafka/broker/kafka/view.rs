@@ -1,11 +1,14 @@
 //! The cluster as it may be reported to clients.
 //!
-//! Invariants: only live brokers are named, and those that left just now, and never none at all; the controller that is named is
-//! one of them; a node that has lost the cluster never names itself as a leader. Clients live by
-//! these: an empty list or a controller of -1 makes them wait for ever, and a deposed leader that
-//! points at itself keeps them there.
+//! Invariants:
+//! - Only live brokers and those that have just left are listed, and the list is never empty.
+//! - The controller that is named is one of the listed brokers.
+//! - A node that has lost contact with the cluster never names itself as a leader.
 //!
-//! Pure: a function of one image.
+//! Clients depend on these. An empty list or a controller of -1 makes them wait for ever, and a
+//! deposed leader that names itself keeps them from the real one.
+//!
+//! A view does no I/O: it is a function of one metadata image.
 
 use super::Delegated;
 use super::context::Context;
@@ -25,8 +28,8 @@ pub(super) struct View<'a> {
     pub(super) here: NodeId,
     /// The listener that the client came in on.
     pub(super) listener: &'a str,
-    /// Whether this node has lost the controller for so long that others may have taken over what
-    /// it leads: of itself it then knows nothing.
+    /// Whether this node has lost the controller for so long that others may have taken over its
+    /// partitions. It then does not count itself as alive.
     pub(super) isolated: bool,
 }
 
@@ -82,7 +85,8 @@ impl<'a> View<'a> {
         self.image.is_alive(id) && !(self.isolated && id == self.here)
     }
 
-    /// The live brokers by id; where there is none, this node, which at least answers.
+    /// The live brokers in order of id. If there is none, this is the local node, which does
+    /// respond.
     pub(super) fn brokers(&self) -> Vec<&'a Broker> {
         let alive: Vec<&Broker> =
             self.image.brokers().map(|broker| &**broker).filter(|b| self.is_alive(b.id)).collect();
@@ -92,9 +96,9 @@ impl<'a> View<'a> {
         alive
     }
 
-    /// The live brokers and those that have just left, by id: who clients are told of beside the
-    /// leaders. The address of one that is gone does no harm; its absence, at the very moment in
-    /// which its partitions move, does: [`crate::limits::METADATA_DEPARTED_LISTED_MS`].
+    /// The live brokers and those that have just left, in order of id. Listing a departed broker
+    /// does no harm, but omitting it while its partitions move does. See
+    /// [`crate::limits::METADATA_DEPARTED_LISTED_MS`].
     pub(super) fn brokers_and_departed(&self) -> Vec<&'a Broker> {
         let mut named = self.brokers();
         let others = self.image.brokers().map(|broker| &**broker);
@@ -165,7 +169,7 @@ impl<'a> View<'a> {
         state.replicas.iter().copied().filter(is_offline).collect()
     }
 
-    /// See [`LeaderHint`].
+    /// The leader to suggest to a client that asked the wrong node.
     pub(super) fn leader_hint(&self, partition: &TopicPartition) -> LeaderHint {
         let state = self.image.partition(partition);
         let leader = state.and_then(|state| Some((self.leader(state)?, state.leader_epoch)));

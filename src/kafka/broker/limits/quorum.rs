@@ -1,12 +1,13 @@
-//! Bounds of quorum fault handling and of connection budgets.
+//! Bounds of the memory of requests that are arriving, and of responses that are being written.
 
 /// Bytes of a request that are budgeted ahead of their arrival.
 pub(crate) const FRAME_STEP_BYTES: usize = 256 * 1024;
 
-/// Time for one such step while other requests wait for memory.
+/// The time in which a client must send or read one step while others wait for memory.
 pub(crate) const FRAME_STEP_MS_MAX: u64 = 1_000;
 
-/// Under memory pressure, a reader with more than this left must finish within [`WRITE_STEPS_MAX`].
+/// A response or batch above this size counts as large. Under memory pressure, a reader with more
+/// than this left must finish within `WRITE_STEPS_MAX` steps.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
 /// A response without records that is at most this large takes no lease, and never waits.

@@ -45,6 +45,7 @@ use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
+/// Refuses the request unless the caller may do `operation` on the cluster.
 fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> AuthDecision<T> {
     match call.access.may(operation, Resource::CLUSTER) {
         true => AuthDecision::Allow,

@@ -63,7 +63,7 @@ pub(in crate::kafka) fn find_coordinator(
         is_denied(key).then(|| Coordinator { key: key.clone(), ..refusal.clone() })
     });
     if request.coordinator_keys.is_empty() {
-        // The handler would create the coordinator's topic.
+        // Skip the handler, because it would create the coordinator's topic.
         return AuthDecision::Refuse(FindCoordinatorResponse {
             coordinators,
             ..Default::default()

@@ -98,7 +98,7 @@ fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
         access.operations(group.authorized_operations, Resource::group(&group.group_id));
 }
 
-/// A topic that was named gets an error. One that was not is left out.
+/// A denied topic gets an error if the request names it, and is left out otherwise.
 pub(in crate::kafka) fn describe_offsets(
     call: &Call,
     request: &mut DescribeShareGroupOffsetsRequest,
