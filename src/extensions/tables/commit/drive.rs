@@ -1,16 +1,17 @@
-//! Repeats a commit until the stored position settles it.
+//! Retries a commit until the stored position shows whether it has taken effect.
 
 use super::rules::{Position, Proposal, Step, Stop};
 use purlin_pipelines::{Error, Reply};
 use std::time::Duration;
 
-/// Races that one commit may lose to other writers. There is no pause, which would favour those.
+/// How many races one commit may lose to other writers. It retries at once, because a pause would
+/// favour those writers.
 const RACES_MAX: u32 = 50;
 
 /// Failures of one commit before the pipeline reports an outage.
 const FAILURES_MAX: u32 = 3;
 
-/// Refusals on one base that are taken for passing. Some catalogs also throttle with a refusal.
+/// How many refusals of a commit count as temporary. Some catalogs also throttle with a refusal.
 const REFUSALS_MAX: u32 = 2;
 
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -23,10 +24,12 @@ pub(crate) trait Ledger: Send {
     /// Reads the newest base.
     fn reload(&mut self) -> Reply<'_, ()>;
 
-    /// Commits on condition of that base. After an outage, it may or may not have committed.
+    /// Commits on condition that the base is still current. After an outage, the outcome is
+    /// unknown.
     fn attempt(&mut self, to: Position) -> Reply<'_, Attempt>;
 
-    /// Deletes the files of the change. No attempt has taken effect, and none still can.
+    /// Deletes the files of the change. It is called only if no attempt has taken effect or still
+    /// can.
     fn discard(&mut self) -> Reply<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -55,7 +58,8 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
     let mut races = 0;
     let mut failures = 0;
     let mut refusals = 0;
-    // After a denial, the few refusals beside it prove nothing.
+    // After any denial, giving up is an outage: too few refusals remain to prove the commit
+    // invalid.
     let mut refusal: Option<String> = None;
     let mut error: fn(String) -> Error = invalid;
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
@@ -94,7 +98,8 @@ fn invalid(cause: String) -> Error {
     Error::Fatal(format!("{cause}; remove the cause, and run the pipeline again"))
 }
 
-/// An attempt with an unknown outcome may still arrive, and then needs its files.
+/// Deletes the commit's files, and returns the error message. The files stay if an attempt is in
+/// doubt, because it may still arrive.
 async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> String {
     let files = if is_in_doubt {
         "its files stay for the upkeep of the next run, because an earlier attempt is in doubt"
@@ -108,6 +113,7 @@ async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> Str
     format!("{cause}; {files}")
 }
 
+/// Converts the reason why a writer must stop into the pipeline's error.
 pub(crate) fn stopped(stop: Stop) -> Error {
     match stop {
         Stop::Fenced => Error::Fenced,

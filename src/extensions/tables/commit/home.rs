@@ -5,9 +5,10 @@
 //! Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other location
 //! cannot be used.
 //!
-//! Whoever creates `v1.json` inside the folder decides. If that file is empty, it is a *marker*, and the
-//! journal is beside the folder. The marker is created after that journal, and is deleted with the
-//! folder. Release 0.1.3 refuses it, instead of writing every row again.
+//! The instance that creates `v1.json` inside the folder decides the location. If that file is
+//! empty, it is a *marker*, and the journal is beside the folder. The marker is created after that
+//! journal, and is deleted with the folder. Release 0.1.3 refuses a marker, instead of writing
+//! every row again.
 
 use super::Instance;
 use crate::store::{Store, is_bucket};
@@ -17,7 +18,7 @@ use purlin_pipelines::Error;
 /// The possible locations of one pipeline's journal.
 pub(super) struct Homes {
     pub(super) inside: String,
-    /// `None` for a whole bucket.
+    /// The location beside the folder. It is `None` if the folder is a whole bucket.
     pub(super) beside: Option<String>,
 }
 
@@ -35,8 +36,8 @@ impl Homes {
         format!("{}/v1.json", self.inside)
     }
 
-    /// Tests that a file can be staged in `home`, and published from there. The rights may end at
-    /// the folder, or it may be a mount point.
+    /// Tests that a file can be staged in `home`, and published from there. That can fail if the
+    /// writer has rights only inside the folder, or if the folder is a mount point.
     pub(super) async fn probe(
         &self,
         home: &str,

@@ -26,7 +26,7 @@ struct Memory {
     destination: Option<String>,
     /// The epoch that this instance has claimed last.
     epoch: Option<u64>,
-    /// How far the clock is known to be ahead.
+    /// How far the local clock is known to be ahead of the destination's.
     lead_ms: i64,
 }
 
@@ -63,7 +63,7 @@ impl Instance {
         self.clock_ms() - self.memory.lock().lead_ms
     }
 
-    /// The clock's time, right or not.
+    /// The local clock's time, without the correction of `now_ms`.
     pub(crate) fn clock_ms(&self) -> i64 {
         self.clock.now().0
     }
@@ -72,7 +72,8 @@ impl Instance {
         self.memory.lock().lead_ms > 0
     }
 
-    /// Notes that the clock is `lead_ms` ahead of that of `other`. It would make the whole history expire.
+    /// Records that the local clock is `lead_ms` ahead of the clock of `other`. Uncorrected, a
+    /// clock that is far ahead would make the whole history expire.
     pub(crate) fn note_lead(&self, lead_ms: i64, other: &str) {
         let lead_ms = if lead_ms > CLOCK_TOLERANCE_MS { lead_ms } else { 0 };
         if std::mem::replace(&mut self.memory.lock().lead_ms, lead_ms) == 0 && lead_ms > 0 {
@@ -127,12 +128,13 @@ impl Instance {
         stored.restarted(self.owner, self.new_id())
     }
 
+    /// Proposes to drop the stored offsets, and to fence running instances.
     pub(crate) fn forget(&self, keeps_state: bool) -> Proposal {
         Proposal::Forget { owner: self.owner, commit: self.new_id(), keeps_state }
     }
 }
 
-/// A difference of clocks, for a message.
+/// Formats a difference between two clocks for a message.
 pub(crate) fn span(ms: i64) -> String {
     match ms / 60_000 {
         minutes @ ..120 => format!("{minutes} minutes"),

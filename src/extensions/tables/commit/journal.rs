@@ -1,4 +1,5 @@
-//! The `parquet` sink's commits: numbered positions in one of the locations of `home`.
+//! The `parquet` sink's commit log: numbered files that each hold a position. The module `home`
+//! says where they are.
 
 use super::home::Homes;
 use super::instance::dropped;
@@ -27,7 +28,7 @@ pub(crate) struct Journal {
 const FOUNDINGS_MAX: usize = 5;
 
 impl Journal {
-    /// Has read nothing yet.
+    /// Creates a journal in `directory`, without reading anything.
     fn at(store: &Store, directory: &str, pipeline: &str, instance: &Instance) -> Self {
         Self {
             versions: Versions::new(store, directory.to_owned(), ".json"),
@@ -40,7 +41,8 @@ impl Journal {
         }
     }
 
-    /// The folder's journal, for reading. If there is none, an empty one inside the folder.
+    /// Loads the folder's journal for reading. If there is none, it returns an empty journal that
+    /// is located inside the folder.
     pub(crate) async fn load(
         store: &Store,
         url: &str,
@@ -120,9 +122,11 @@ impl Journal {
         Err(Error::Outage(format!("other instances are starting to write to {url}")))
     }
 
-    /// Starts this journal afresh, since one without a marker is that of a deleted folder, and creates the marker.
+    /// Restarts this journal and creates its marker. A journal without a marker is taken to be left
+    /// over from a deleted folder.
     ///
-    /// The base is read before the look for the marker. So the restart fails if another instance has claimed since.
+    /// The base is read before the marker is checked, so the restart fails if another instance has
+    /// claimed the journal since.
     async fn found(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
         let homes = Homes::new(url, pipeline);
         let marker = homes.marker();
@@ -130,7 +134,8 @@ impl Journal {
         if self.store.exists(&marker).await? {
             return Ok(());
         }
-        // Clean-ups and copies drop empty files, which must not repeat every row.
+        // Clean-ups and copies can drop the empty marker. That must not cause every row to be
+        // written again.
         let names = Names::new(pipeline, &self.id, 0, &self.instance);
         let is_own = |file: &str| names.label(file).is_some();
         if !self.position.topics().is_empty() && !self.store.list(url, &is_own).await?.is_empty() {
@@ -201,7 +206,8 @@ impl Journal {
         &self.names
     }
 
-    /// `None` if the journal is inside the folder, and so shares its fate.
+    /// The folder's stamps, or `None` if the journal is inside the folder, and so is restored
+    /// together with it.
     pub(crate) fn stamps(&self) -> Option<Stamps> {
         let (inside, _) = self.marker.as_ref()?.rsplit_once('/')?;
         Some(Stamps::new(&self.store, inside, &self.id))

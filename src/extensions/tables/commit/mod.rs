@@ -6,7 +6,8 @@
 //! 4. After any failure, the stored position tells what happened.
 //! 5. A failure deletes nothing, unless the destination has refused every attempt of the commit.
 //!
-//! `rules` decides, and `drive` acts on a `Ledger`: an Iceberg table, or the `parquet` sink's journal.
+//! The *base* is the version of the destination that a commit builds on. `rules` decides each step,
+//! and `drive` carries it out on a `Ledger`: an Iceberg table, or the `parquet` sink's journal.
 
 mod drive;
 mod home;

@@ -7,7 +7,7 @@ use super::{Bug, Instance};
 use crate::store::file_name;
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// Of the pipeline's name, so that a file name stays below 255 bytes.
+/// How many characters of the pipeline's name are used, so that a file name stays below 255 bytes.
 const NAME_CHARS_MAX: usize = 64;
 
 /// The names of one pipeline's files in one destination.
@@ -20,7 +20,8 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// The scope covers the destination's id, because two tables can share a directory.
+    /// The scope is a hash of the pipeline's name and the destination's id. It includes the id
+    /// because two tables can share a directory.
     pub(crate) fn new(pipeline: &str, destination: &str, epoch: u64, instance: &Instance) -> Self {
         let hash = digest(&SHA256, format!("{destination}/{pipeline}").as_bytes());
         let scope = hash.as_ref()[..6].iter().fold(0, |scope, byte| scope << 8 | u64::from(*byte));

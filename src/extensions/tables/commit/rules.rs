@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 const FORMAT: u64 = 1;
 
-/// Who writes, and how far. The default, with epoch 0, stands for a pipeline that has never written.
+/// A pipeline's stored progress: the instance that writes, and the offsets that it has reached. The
+/// default, with epoch 0, stands for a pipeline that has never written.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Position {
     epoch: u64,
@@ -142,7 +143,7 @@ impl Position {
     }
 }
 
-/// A change of the position, through all attempts to commit it.
+/// A proposed change of the position. It stays the same through all attempts to commit it.
 #[derive(Debug)]
 pub(crate) enum Proposal {
     /// Takes the next epoch, unless another instance gets beyond the epoch `seen` first.
@@ -194,7 +195,8 @@ impl Proposal {
         Ok(Self::Advance { from: from.clone(), to })
     }
 
-    /// Decides before the first attempt, and after each failure.
+    /// Decides from the stored position what to do, before the first attempt and after each
+    /// failure.
     pub(super) fn step(&self, stored: &Position) -> Result<Step, Stop> {
         let next_epoch =
             |owner, commit| Position { epoch: stored.epoch + 1, owner, commit, ..stored.clone() };

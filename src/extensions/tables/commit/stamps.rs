@@ -13,9 +13,10 @@ use purlin_pipelines::Error;
 
 pub(crate) struct Stamps {
     store: Store,
-    /// Inside the folder.
+    /// The directory of the stamps, which is inside the folder.
     directory: String,
-    /// Has the journal's id, so that the stamps of an earlier journal do not count.
+    /// The start of a stamp's name. It has the journal's id, so that the stamps of an earlier
+    /// journal do not count.
     prefix: String,
 }
 

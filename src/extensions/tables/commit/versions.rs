@@ -15,10 +15,11 @@ use purlin_pipelines::Error;
 /// Versions that stay, unless a table's properties give another number.
 pub(crate) const VERSIONS_KEPT: u64 = 100;
 
-/// Listings after which a reader gives up chasing a quick writer.
+/// How often a reader lists the versions before it gives up, if a writer keeps adding more.
 const LISTINGS_MAX: usize = 50;
 
-/// Conditional writes that must all go wrong. One can, if another instance deletes the probe.
+/// How many conditional writes must all overwrite the probe file before a store is refused. A
+/// single one can succeed on a sound store, if another instance has deleted the file.
 const PROBES: usize = 5;
 
 const PROBE: &str = "purlin-probe";
@@ -30,7 +31,7 @@ pub(crate) struct Versions {
     base: Option<Base>,
     /// The numbers in the last listing, in ascending order.
     listed: Vec<u64>,
-    /// The other names in it that have the suffix.
+    /// The names in the last listing that have the suffix, but are not versions.
     others: Vec<String>,
 }
 
@@ -66,7 +67,7 @@ impl Versions {
         format!("{}/v{number}{}", self.directory, self.suffix)
     }
 
-    /// The files in the last listing that end as versions do, but are none.
+    /// The files in the last listing that have the suffix, but are not versions.
     pub(crate) fn others(&self) -> &[String] {
         &self.others
     }
@@ -173,7 +174,8 @@ impl Versions {
     pub(crate) async fn probe(&self, instance: &Instance) -> Result<Option<i64>, Error> {
         let url = format!("{}/{PROBE}", self.directory);
         let mut is_safe = false;
-        // From before the request, so that no delay looks like a clock that is ahead.
+        // The time is taken before the request, so that a delay cannot look like a clock that is
+        // ahead.
         let sent_ms = instance.clock_ms();
         let mut is_fresh = false;
         for _ in 0..PROBES {

@@ -13,7 +13,8 @@ impl Default for Codec {
 }
 
 impl Codec {
-    /// Takes the values of Iceberg's properties. An error continues a sentence that starts with the property.
+    /// Parses a codec's name, as Iceberg's properties spell it. An error continues a sentence that
+    /// starts with the property.
     pub(crate) fn named(name: &str) -> Result<Self, &'static str> {
         Ok(Self(match name.trim().to_lowercase().as_str() {
             "zstd" => return Ok(Self::default()),
@@ -26,7 +27,7 @@ impl Codec {
         }))
     }
 
-    /// A codec without levels ignores it, as in Iceberg for Java.
+    /// Sets the compression level. A codec without levels ignores it, as in Iceberg for Java.
     pub(crate) fn at_level(self, level: &str) -> Result<Self, &'static str> {
         let level = level.trim();
         let compression = match self.0 {

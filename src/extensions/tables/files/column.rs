@@ -11,7 +11,8 @@ use parquet::file::serialized_reader::SerializedPageReader;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many values at a time take the library's form, in which strings are much larger.
+/// How many values are converted to the `parquet` crate's types at a time. Strings take much more
+/// memory in those types.
 const BATCH: usize = 1024;
 
 /// Where a cell lies within nested values.
@@ -62,7 +63,8 @@ impl Cells {
         self.0.extend_from_slice(&[low, high, levels.definition, levels.repetition]);
     }
 
-    /// Grows by a quarter, since many files may be open.
+    /// Appends the cells of whole rows. The buffer grows by only a quarter, since many files may be
+    /// open.
     pub(super) fn extend(&mut self, rows: &[u8]) {
         if self.0.capacity() - self.0.len() < rows.len() {
             self.0.reserve_exact(rows.len() + self.0.len() / 4);
@@ -96,7 +98,7 @@ impl Cells {
 
 #[inline]
 fn append(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
-    // A copy of a constant size needs no call.
+    // A copy of a constant size compiles without a call to `memcpy`.
     match storage {
         Storage::Boolean => buffer.push(value[0]),
         Storage::Int32 | Storage::Float => buffer.extend_from_slice(&sized::<4>(value)),
@@ -109,7 +111,8 @@ fn append(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
     }
 }
 
-/// Appends the first `length` of `bytes`. Copying too much, at a constant size, needs no call.
+/// Appends the first `length` bytes. A short value is copied as 32 bytes and then truncated, which
+/// avoids a call to `memcpy`.
 fn append_prefix(buffer: &mut Vec<u8>, bytes: &[u8], length: usize) {
     let end = buffer.len() + length;
     match bytes.first_chunk::<32>() {

@@ -39,10 +39,10 @@ pub(crate) struct Metrics {
 pub(crate) struct ColumnMetrics {
     pub(crate) field_id: i32,
     pub(crate) bytes: u64,
-    /// Includes nulls and NaNs.
+    /// The number of values, including nulls and NaNs.
     pub(crate) values: u64,
     pub(crate) nulls: u64,
-    /// Only for `float` and `double`.
+    /// The number of NaNs, which only `float` and `double` columns have.
     pub(crate) nans: Option<u64>,
     /// The bounds, in Iceberg's single-value serialization.
     pub(crate) lower: Option<Vec<u8>>,

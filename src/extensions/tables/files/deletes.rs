@@ -16,7 +16,8 @@ fn columns() -> [Field; 2] {
     ]
 }
 
-/// A whole file that deletes these positions, which may be in any order, from these URLs.
+/// Writes a position delete file. Each entry has the URL of a data file, and the positions to
+/// delete from it, in any order.
 pub(crate) fn write_position_deletes(
     deletes: &[(&str, &[u64])],
     codec: Codec,

@@ -14,7 +14,8 @@ const TOTAL: [u8; 3] = [0x2c, 0, 0];
 /// The end of the footer's struct, the footer's length, and `PAR1`.
 const TRAILER_BYTES: usize = 1 + 4 + 4;
 
-/// Changes the orders in `tail`, the end of a file with so many leaves. They are the footer's last field.
+/// Rewrites the column orders, which are the footer's last field. `tail` is the end of a file with
+/// `leaves` leaf columns.
 pub(super) fn declare_type_defined(tail: &mut [u8], leaves: usize) -> Result<(), Error> {
     let unexpected = || Error("a footer has an unexpected form; this is a bug in Purlin".into());
     let end = tail.len().checked_sub(TRAILER_BYTES).ok_or_else(unexpected)?;

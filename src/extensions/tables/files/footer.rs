@@ -15,7 +15,8 @@ const FOOTER_BYTES_MAX: u64 = 128 << 20;
 pub(crate) struct Footer(ParquetMetaData, NameMapping);
 
 impl Footer {
-    /// How many of a file's last bytes [`Self::parse`] needs. This needs eight.
+    /// How many of a file's last bytes [`Self::parse`] needs. `tail` must hold at least the last
+    /// eight.
     pub(crate) fn length(tail: &[u8]) -> Result<u64, Error> {
         let length = tail.strip_suffix(b"PAR1").and_then(<[u8]>::last_chunk);
         let length =
@@ -33,7 +34,7 @@ impl Footer {
         Ok(Self(metadata, NameMapping::default()))
     }
 
-    /// Finds columns without ids as the table's readers do.
+    /// Sets the table's name mapping, by which columns without field ids are found.
     pub(crate) fn set_mapping(&mut self, mapping: &NameMapping) {
         self.1.clone_from(mapping);
     }
@@ -51,7 +52,8 @@ impl Footer {
         Schema::from_json(&json.ok_or_else(|| Error::corrupt("it names no schema"))?).map_err(Error)
     }
 
-    /// Whether it declares the order of floats that release 0.1.3 wrote, and that older readers refuse.
+    /// Whether the file declares the order of floats that release 0.1.3 wrote, and that older
+    /// readers refuse.
     pub(crate) fn has_total_order(&self) -> bool {
         let orders = self.0.file_metadata().column_orders();
         orders.is_some_and(|orders| orders.contains(&ColumnOrder::IEEE_754_TOTAL_ORDER))
@@ -65,13 +67,14 @@ impl Footer {
         self.0.row_group(group).num_rows().unsigned_abs()
     }
 
-    /// The bytes of a whole row group.
+    /// The byte range of a whole row group.
     pub(crate) fn range(&self, group: usize) -> Range<u64> {
         let chunks = self.0.row_group(group).columns().iter().map(chunk_range);
         chunks.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)).unwrap_or_default()
     }
 
-    /// The bytes of each leaf of a column. There are none if the file is older than the column.
+    /// The byte range of each leaf of a column. There are none if the file is older than the
+    /// column.
     pub(crate) fn column_ranges(&self, group: usize, column: &Field) -> Vec<Range<u64>> {
         let chunks = self.0.row_group(group).columns();
         self.leaves_of(column).map(|leaf| chunk_range(&chunks[leaf])).collect()
@@ -87,7 +90,8 @@ impl Footer {
             .filter(move |leaf| self.1.stores(descriptor.get_column_root(*leaf), column))
     }
 
-    /// Names do not count, since a column keeps its id when it is renamed.
+    /// Whether the file has the columns of `layout`. Names are ignored, since a column keeps its id
+    /// when it is renamed.
     pub(super) fn has_layout(&self, layout: &Layout) -> bool {
         let summary = |descriptor: &SchemaDescriptor| -> Vec<_> {
             let leaves = descriptor.columns().iter().map(|leaf| {
@@ -106,7 +110,7 @@ impl Footer {
         summary(layout.descriptor()) == summary(self.descriptor())
     }
 
-    /// About the memory that a row group takes as cells.
+    /// Estimates the memory that a row group takes once it is decoded into cells.
     pub(crate) fn decoded_bytes(&self, group: usize) -> usize {
         let sizes = self.0.row_group(group).columns().iter().map(|chunk| {
             let (each, further) = match chunk.column_type() {

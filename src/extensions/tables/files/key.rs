@@ -18,7 +18,7 @@ impl Key {
                 Some(_) if Reserved::named(name).is_some() => {
                     "is not part of the value; correct `key`".to_owned()
                 }
-                // A float is another number once its column is widened.
+                // A float cannot be a key, because its value changes when its column is widened.
                 Some(Field { kind, .. })
                     if !kind.is_primitive() || matches!(kind, Type::Float | Type::Double) =>
                 {
@@ -42,7 +42,7 @@ impl Key {
 pub(crate) struct KeyHasher(Vec<u8>);
 
 impl KeyHasher {
-    /// A number counts the same in every storage.
+    /// Adds a column's value to the key. An integer hashes the same whatever its physical type.
     pub(crate) fn add(&mut self, kind: &Type, storage: Storage, value: &[u8]) {
         let number = storage.integer(kind, value).map(i128::to_le_bytes);
         let value = number.as_ref().map_or(value, |bytes| &bytes[..]);
@@ -50,7 +50,7 @@ impl KeyHasher {
         self.0.extend_from_slice(value);
     }
 
-    /// As [`Self::add`] does for the stored form of the value.
+    /// Adds a scalar, with the same result as [`Self::add`] has for its stored form.
     fn add_scalar(&mut self, value: &Scalar) {
         let bytes = match value {
             Scalar::Int(number) => i128::from(*number).to_le_bytes().to_vec(),

@@ -225,7 +225,7 @@ impl Storage {
         value
     }
 
-    /// A value of a type that is a whole number, as times and unscaled decimals are.
+    /// Decodes a value that is stored as a whole number, as times and unscaled decimals are.
     pub(super) fn integer(self, kind: &Type, value: &[u8]) -> Option<i128> {
         match (self, kind) {
             (Self::Int32, _) => Some(i32::from_le_bytes(value.try_into().ok()?).into()),

@@ -6,7 +6,8 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The names of each field id in such files. Without any, the fields' own names count.
+/// The names of each field id in files without ids. If the table has no mapping, the fields' own
+/// names are used.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct NameMapping(Option<Arc<BTreeMap<i32, Vec<String>>>>);
 

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 /// The exact statistics of the chunks for which the footer has looser ones, by row group and leaf.
 pub(super) type Withheld = BTreeMap<(usize, usize), Statistics>;
 
-/// The characters or bytes of a bound, as in Iceberg's default `truncate(16)`.
+/// The most characters or bytes that a bound has, as in Iceberg's default `truncate(16)`.
 const BOUND_LENGTH_MAX: usize = 16;
 
-/// Java orders UUIDs as signed numbers and other readers as bytes, so no bounds suit them all.
-/// A shortened `fixed` makes pyarrow hang.
+/// Whether every reader handles bounds of this type. Java orders UUIDs as signed numbers, and other
+/// readers as bytes. A shortened `fixed` makes pyarrow hang.
 pub(super) fn has_safe_bounds(kind: &Type) -> bool {
     match kind {
         Type::Uuid => false,

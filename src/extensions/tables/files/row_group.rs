@@ -14,14 +14,15 @@ use std::sync::Arc;
 /// A buffer of cells ends once it has this size, since growing it would copy it.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Its rows are those of `columns`, `blocks` and `last_block`, in that order.
+/// A row group that is being collected. Its rows are those of `columns`, `blocks` and `last_block`,
+/// in that order.
 pub(crate) struct RowGroup {
     layout: Arc<Layout>,
     codec: Codec,
     columns: Vec<Column>,
     blocks: Vec<Cells>,
     last_block: Cells,
-    /// Of `columns` and `blocks`.
+    /// The size of `columns` and `blocks`.
     earlier_bytes: usize,
 }
 
@@ -69,7 +70,8 @@ impl RowGroup {
         self.earlier_bytes += column.bytes() - before;
     }
 
-    /// Needs no file, so another thread can do it. It briefly takes up to twice the memory.
+    /// Encodes and compresses the rows, which briefly takes up to twice the memory. It needs no
+    /// file, so it can run on another thread.
     pub(crate) fn encode(mut self) -> Result<EncodedGroup, Error> {
         if self.bytes() > 0 {
             self.distribute();

@@ -11,13 +11,15 @@ use parquet::file::writer::SerializedFileWriter;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
-/// Before compression.
+/// The size of a row group before compression.
 const ROW_GROUP_BYTES: usize = 16 << 20;
 
-/// A row group is copied whole, and other engines write far larger ones.
+/// The most decoded bytes of a row group that is copied. It is held in memory whole, and other
+/// engines write far larger row groups than Purlin.
 const COPIED_BYTES_MAX: usize = 128 << 20;
 
-/// About what the library keeps for the footer, for each column of each row group.
+/// The approximate memory that the `parquet` crate keeps for the footer, for each column of each
+/// row group.
 const CHUNK_METADATA_BYTES: usize = 800;
 
 /// A file that is being written. After an error it must be dropped.
@@ -25,7 +27,7 @@ pub(crate) struct FileWriter {
     layout: Arc<Layout>,
     codec: Codec,
     group: RowGroup,
-    /// From the first row group on.
+    /// The output, which is created with the first row group.
     file: Option<Box<SerializedFileWriter<Vec<u8>>>>,
     rows: u64,
     withheld: Withheld,
@@ -43,7 +45,8 @@ impl FileWriter {
         }
     }
 
-    /// Whether so many bytes of cells fit the open row group. If not, the caller ends it first.
+    /// Whether `bytes` more bytes of cells fit the open row group. If not, the caller ends the
+    /// group first.
     pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.group.bytes().saturating_add(bytes) <= ROW_GROUP_BYTES
     }
@@ -95,7 +98,7 @@ impl FileWriter {
         self.rows
     }
 
-    /// The open row group, the output that was not drained, and the growing footer.
+    /// The memory of the open row group, the output that was not drained, and the growing footer.
     pub(crate) fn memory_bytes(&self) -> usize {
         let file = self.file.as_ref().map_or(0, |file| {
             let chunks = (1 + file.flushed_row_groups().len()) * self.layout.leaves().len();
@@ -109,7 +112,7 @@ impl FileWriter {
         self.file.as_ref().map_or(0, |file| file.bytes_written() as u64)
     }
 
-    /// The next part of the file.
+    /// Takes the bytes that were written since the last call.
     pub(crate) fn drain(&mut self) -> Bytes {
         let part = self.file.as_mut().map(|file| take(file.inner_mut()).into_boxed_slice());
         part.unwrap_or_default().into()
@@ -121,7 +124,8 @@ impl FileWriter {
         self.append(encoded)
     }
 
-    /// Starts a new row group. Those taken must come back to [`Self::append`], in order.
+    /// Takes the open row group, and starts a new one. Once encoded, the groups must be passed to
+    /// [`Self::append`] in order.
     pub(crate) fn take_row_group(&mut self) -> RowGroup {
         replace(&mut self.group, RowGroup::new(&self.layout, self.codec))
     }

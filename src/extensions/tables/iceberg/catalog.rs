@@ -13,9 +13,9 @@ pub(super) enum CommitOutcome {
     Accepted(Metadata),
     /// There is a newer base.
     Raced,
-    /// It calls the request invalid, for this cause.
+    /// The catalog rejects the request as invalid, for this cause.
     Refused(String),
-    /// It has not applied the request, for a cause that may pass.
+    /// The catalog has not applied the request, for a cause that may be temporary.
     Denied(String),
 }
 
@@ -26,13 +26,16 @@ impl From<Option<Metadata>> for CommitOutcome {
 }
 
 pub(super) trait Catalog: Send + Sync {
-    /// `None` if the table does not exist. An earlier version, `known`, saves parsing.
+    /// Loads the current metadata, or `None` if the table does not exist. An earlier version,
+    /// `known`, saves parsing.
     fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>>;
 
-    /// Follows a load that found no table. Succeeds if another writer has created it since.
+    /// Creates the table, after a load has found none. It also succeeds if another writer has
+    /// created it since.
     fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()>;
 
-    /// Commits on condition of `base`, which it returned last.
+    /// Commits `updates` on condition that `base`, the metadata that the catalog returned last, is
+    /// still current.
     fn commit<'a>(
         &'a mut self,
         base: &'a Metadata,

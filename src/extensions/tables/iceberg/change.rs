@@ -16,7 +16,7 @@ pub(crate) struct Change {
     pub(crate) added: Vec<DataFile>,
     /// The URLs of live data and delete files.
     pub(crate) removed: Vec<String>,
-    /// Evolved from the table's. The commit chooses its id.
+    /// The new schema, if the change evolves the table's. The commit chooses its id.
     pub(crate) schema: Option<Schema>,
     pub(crate) advances: Vec<Advance>,
     /// Replaces the state that is stored with the offsets.
@@ -32,7 +32,8 @@ impl Change {
         self.removed.iter().map(String::as_str).collect_tree()
     }
 
-    /// The added files that only make sense beside those that the change was made for.
+    /// The added files that are valid only with the files that the change was planned for: delete
+    /// files, and the output of a rewrite.
     pub(super) fn derived(&self) -> impl Iterator<Item = &DataFile> {
         self.added.iter().filter(|file| self.is_rewrite || file.content != Content::Data)
     }

@@ -10,13 +10,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Manifests or lists that are read at once.
+/// How many manifests or manifest lists are read concurrently.
 pub(super) const READS_MAX: usize = 8;
 
 /// Small manifests are merged above this number of manifests, unless the table gives another.
 const MANIFESTS_MAX: usize = 100;
 
-/// Fewer are not merged, or a table with many full manifests would merge after every commit.
+/// The fewest manifests that are worth merging. Otherwise, a table with many full manifests would
+/// merge after every commit.
 const MERGED_MIN: usize = 10;
 
 /// The size up to which manifests are combined. Removing one file rewrites its whole manifest.
@@ -61,7 +62,7 @@ pub(super) async fn fetch(store: &Store, urls: Vec<&str>) -> Result<Vec<Bytes>, 
 }
 
 impl Contents {
-    /// Those of the current snapshot. Only the manifests that `self` lacks are read.
+    /// Loads the contents of the current snapshot. Only the manifests that `self` lacks are read.
     pub(super) async fn load(&self, store: &Store, metadata: &Metadata) -> Result<Self, Error> {
         let Some(list) = metadata.current().map(|snapshot| snapshot.manifest_list.clone()) else {
             return Ok(Self::default());

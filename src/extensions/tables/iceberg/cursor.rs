@@ -4,7 +4,7 @@
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-/// Its methods return `None` for invalid JSON.
+/// A position in JSON text. Its methods return `None` for invalid JSON.
 pub(super) struct Cursor<'a> {
     rest: &'a str,
 }

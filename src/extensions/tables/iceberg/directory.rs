@@ -1,7 +1,7 @@
 //! A table without a catalog: `metadata/vN.metadata.json`, and a hint that tells readers N.
 //!
-//! Writers never read the hint to find the table. One that was paused can set it back, so each
-//! lists the versions again after writing it.
+//! Writers never read the hint to find the table. A writer that was paused can set the hint back,
+//! so each writer lists the versions again after writing it.
 
 use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::metadata::{Metadata, Update};
@@ -13,7 +13,8 @@ use purlin_pipelines::{Error, Reply};
 const SUFFIX: &str = ".metadata.json";
 const HINT: &str = "version-hint.text";
 
-/// Writes of the hint in a row. A writer that outruns them all sets the hint itself.
+/// How often in a row the hint is rewritten. A writer that commits faster than that sets the hint
+/// itself.
 const HINT_WRITES_MAX: usize = 10;
 
 pub(super) struct Directory {
@@ -28,7 +29,7 @@ pub(super) struct Directory {
     first_own: Option<u64>,
 }
 
-/// With the current one.
+/// How many metadata versions stay, including the current one.
 fn versions_kept(metadata: &Metadata) -> u64 {
     let previous = metadata
         .property("write.metadata.previous-versions-max")
@@ -36,7 +37,8 @@ fn versions_kept(metadata: &Metadata) -> u64 {
     previous.map_or(VERSIONS_KEPT, |count| u64::from(count.max(1)) + 1)
 }
 
-/// As in `00012-UUID.metadata.json`. A temporary file's bare UUID has its first dash after 8 digits.
+/// Whether a catalog named the file, as in `00012-UUID.metadata.json`. A temporary file's bare UUID
+/// has its first dash after 8 digits.
 fn is_of_catalog(name: &str) -> bool {
     name.split_once('-')
         .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
@@ -126,7 +128,8 @@ impl Catalog for Directory {
         })
     }
 
-    /// Every commit lists the versions, which must not get slower as manifests pile up.
+    /// Manifests get their own directory, because every commit lists `metadata`, which must not get
+    /// slower as they pile up.
     fn manifest_subdirectory(&self) -> &'static str {
         "/manifests"
     }

@@ -13,13 +13,15 @@ use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
+/// The longest pause between snapshots that is taken for real, and not for a jump of the clock.
 /// Quiet weekends and daily runs stay below it.
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
 
 /// What upkeep may delete from one version of a table.
 pub(super) struct Custody {
-    /// Of every pipeline that has written to the table.
+    /// The file names of every pipeline that has written to the table.
     pipelines: Vec<Names>,
+    /// Whether the user lets upkeep expire the snapshots of other engines.
     is_handed_over: bool,
 }
 
@@ -50,6 +52,7 @@ impl Custody {
         is_below(url, location) && (self.is_handed_over || self.is_ours(url))
     }
 
+    /// The snapshots that other engines have written.
     pub(super) fn foreign<'a>(
         &'a self,
         metadata: &'a Metadata,
@@ -58,8 +61,9 @@ impl Custody {
         snapshots.filter(|snapshot| !self.is_ours(&snapshot.manifest_list))
     }
 
-    /// The time by which snapshots expire. A long pause of the pipelines may be a clock that has jumped
-    /// ahead, so it does not count until the history after it is complete.
+    /// The time from which the ages of snapshots are measured. A long pause between snapshots may
+    /// be a clock that has jumped ahead, so it is subtracted until the snapshot after it has
+    /// reached the age limit.
     pub(super) fn time_of_expiry(&self, metadata: &Metadata, now_ms: i64) -> i64 {
         let recent_from = now_ms.saturating_sub(retention::age_ms(metadata));
         let mut snapshots = metadata.snapshots().to_vec();

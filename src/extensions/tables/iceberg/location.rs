@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Clones are one instance of the pipeline. It prints without secrets.
+/// Where a table is. Clones share one `Instance`, and so count as one writer. It prints without
+/// secrets.
 #[derive(Clone)]
 pub(crate) struct Location {
     kind: LocationKind,
@@ -25,8 +26,9 @@ pub(crate) struct Location {
 /// What a pipeline file says about a table's properties and upkeep.
 #[derive(Clone)]
 pub(crate) struct Policy {
-    /// For a new table.
+    /// The properties that a new table gets.
     pub(crate) properties: BTreeMap<String, String>,
+    /// Whether the sink does the table's upkeep.
     pub(crate) maintains: bool,
     /// Whether the snapshots of other engines expire. By default, they do if the table limits its history.
     pub(crate) expires_history: Option<bool>,
@@ -80,7 +82,7 @@ impl Location {
         }
     }
 
-    /// Claims the table, and warns of what the settings or the table ask for in vain.
+    /// Claims the table, and warns of settings and table properties that have no effect.
     pub(crate) async fn claim(&self, table: &mut Table, policy: &Policy) -> Result<(), Error> {
         table.set_expires_history(policy.expires_history);
         table.claim().await?;
@@ -106,6 +108,8 @@ impl Location {
         lines
     }
 
+    /// Describes the settings and properties that have no effect, and a last commit that is dated
+    /// in the future.
     fn unmet(&self, table: &Table, policy: &Policy) -> Vec<String> {
         let metadata = table.metadata();
         let mut lines = properties::unmet(metadata, &policy.properties, self.host(policy));

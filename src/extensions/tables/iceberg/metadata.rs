@@ -38,7 +38,7 @@ impl Snapshot {
         Self::read(&mut Cursor::new(text))
     }
 
-    /// See [`CLOCK_KEY`].
+    /// The writer's own time, if the summary has it under [`CLOCK_KEY`].
     pub(super) fn clock_ms(&self) -> Option<i64> {
         parsed(&self.text)["summary"][CLOCK_KEY].as_str()?.parse().ok()
     }
@@ -69,7 +69,7 @@ pub(super) enum Update {
 
 #[derive(Clone)]
 pub(super) struct Metadata {
-    /// All but those below.
+    /// The top-level JSON members as text, except for those in the fields below.
     members: BTreeMap<String, Arc<str>>,
     properties: Value,
     /// Includes `main`, if there is a current snapshot.
@@ -104,7 +104,8 @@ pub(super) struct Unchecked<'a> {
 }
 
 impl<'a> Unchecked<'a> {
-    /// Snapshots that come with the text and in the order of `known` are not parsed again.
+    /// Reads the object. Snapshots that have the same text and order as in `known` are not parsed
+    /// again.
     pub(super) fn read(cursor: &mut Cursor<'a>, known: Option<&Metadata>) -> Option<Self> {
         let mut expected = known.map_or(&[][..], Metadata::snapshots).iter().peekable();
         let mut members = BTreeMap::new();
@@ -141,7 +142,7 @@ impl Metadata {
         )
     }
 
-    /// An error continues a sentence that starts with the table.
+    /// Validates the metadata. An error continues a sentence that starts with the table.
     pub(super) fn check(
         Unchecked { mut members, snapshots }: Unchecked<'_>,
     ) -> Result<Self, String> {
@@ -167,7 +168,8 @@ impl Metadata {
         if let (Some(id), Value::Null) = (current, &metadata.refs[MAIN]) {
             metadata.refs[MAIN] = metadata.main_at(id);
         }
-        // Taking a table for empty would drop its files.
+        // If the current snapshot were missing, the table would look empty, and a commit would drop
+        // its files.
         let is_whole = (metadata.refs[MAIN].is_null() || metadata.current().is_some())
             && ["table-uuid", "location"].iter().all(|key| metadata.get(key).is_string());
         if is_whole { Ok(metadata) } else { Err(CORRUPT.to_owned()) }
@@ -271,7 +273,8 @@ impl Metadata {
         now_ms.max(last_ms).max(self.updated_ms())
     }
 
-    /// pyiceberg sets `last-updated-ms` by its own clock, even if the log is ahead of that.
+    /// The time of the last update, or of the log's last entry if that is later. pyiceberg sets
+    /// `last-updated-ms` by its own clock, even if the log is ahead of that.
     fn updated_ms(&self) -> i64 {
         let logged = self
             .list("metadata-log")

@@ -5,7 +5,8 @@ use crate::commit::{Names, Position};
 
 pub(crate) struct Neighbour {
     pub(crate) pipeline: String,
-    /// It has no topics before its first commit, and after `connect delete`.
+    /// The pipeline's position, which has no topics before its first commit, and after `connect
+    /// delete`.
     pub(crate) position: Position,
     /// False for a position that a later release has stored.
     is_readable: bool,
@@ -18,7 +19,8 @@ impl Neighbour {
         !self.is_readable || !self.position.topics().is_empty()
     }
 
-    /// False for a pipeline of these topics under a former name.
+    /// Whether the pipeline may read a topic outside `topics`. This is false for a pipeline of the
+    /// same topics under a former name.
     pub(super) fn reads_beyond(&self, topics: &[String]) -> bool {
         let mut own = self.position.topics().into_values().flatten();
         !self.is_readable || own.any(|topic| !topics.contains(&topic))

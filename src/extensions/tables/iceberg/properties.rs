@@ -50,7 +50,7 @@ pub(super) fn with_defaults(given: &BTreeMap<String, String>, host: Host) -> Val
     all
 }
 
-/// Whether the limits of the history are those that the sink sets unasked.
+/// Whether the table's history limits are the defaults that the sink sets.
 pub(super) fn has_default_history(metadata: &Metadata) -> bool {
     metadata.property(AGE_PROPERTY) == Some(&DAY_MS.to_string())
         && metadata.property(COUNT_PROPERTY) == Some(COUNT_AUTO)
@@ -66,7 +66,8 @@ pub(super) fn codec<'a>(
     leveled.map_err(|rule| (LEVEL_PROPERTY, rule))
 }
 
-/// What is asked for and does not happen, by the setting `properties` (`given`) or by the table's own.
+/// Describes the properties that have no effect, among those in the setting `properties` (`given`)
+/// and the table's own.
 pub(super) fn unmet(
     metadata: &Metadata,
     given: &BTreeMap<String, String>,

@@ -15,7 +15,8 @@ use std::sync::Arc;
 /// Manifest lists that one step reads.
 const STEP_LISTS: usize = 128;
 
-/// The counts are those of `Arc`: `nodes` holds one, and each parent another.
+/// A file, manifest or manifest list. Its `Arc` counts the references: `nodes` holds one, and each
+/// parent another.
 struct Node {
     url: Arc<str>,
     children: Vec<Arc<Node>>,
@@ -38,7 +39,7 @@ impl References {
         }))
     }
 
-    /// Reads some of the new snapshots. Returns whether it knows them all.
+    /// Reads a bounded number of new snapshots. Returns whether all snapshots are now known.
     pub(super) async fn follow(
         &mut self,
         store: &Store,

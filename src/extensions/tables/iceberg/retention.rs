@@ -10,18 +10,20 @@ pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
 /// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
 pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 
-/// Stands for `AUTO_SNAPSHOTS_MAX`, until somebody asks for more than a day of history.
+/// The value of `COUNT_PROPERTY` that means `AUTO_SNAPSHOTS_MAX`, or no limit if the table keeps
+/// more than a day of history.
 pub(crate) const COUNT_AUTO: &str = "auto";
 
-/// Every commit rewrites the list of snapshots. This many last for 33 hours of commits each minute, less their merges.
+/// The number is limited because every commit rewrites the list of snapshots. At one commit a
+/// minute, it covers 33 hours, or less if there are merges.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 
-/// Iceberg's default.
+/// Iceberg's default for the longest time that a snapshot is kept.
 const AGE_MS: i64 = 5 * DAY_MS;
 
-/// Snapshots that one commit removes.
+/// The most snapshots that one commit removes.
 pub(super) const EXPIRED_MAX: usize = 500;
 
 /// The times of the snapshots whose timestamps lie in the future, by id.
@@ -43,7 +45,7 @@ fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     times
 }
 
-/// A limit that cannot be read keeps everything.
+/// Reads a limit from the table's properties. An invalid value means no limit.
 fn limit(metadata: &Metadata, key: &str, default: i64) -> i64 {
     let parse =
         |text: &str| text.trim().parse().ok().filter(|number| *number >= 0).unwrap_or(i64::MAX);
@@ -55,8 +57,8 @@ pub(super) fn age_ms(metadata: &Metadata) -> i64 {
     limit(metadata, AGE_PROPERTY, AGE_MS)
 }
 
-/// Snapshots from the sequence number `kept_from` on stay, and then so do all tags and branches.
-/// No updates if nothing has expired.
+/// Returns the updates that remove what has expired, if anything has. With `kept_from`, all tags
+/// and branches stay, and so do the snapshots from that sequence number on.
 pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -> Vec<Update> {
     let limit = |key, default| limit(metadata, key, default);
     let corrected = corrected_times(metadata, now_ms);
@@ -66,7 +68,7 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
     let by_id: BTreeMap<i64, &Snapshot> =
         metadata.snapshots().iter().map(|snapshot| (snapshot.id, &**snapshot)).collect_tree();
     let table_age_ms = self::age_ms(metadata);
-    // For each snapshot that a reference leads to, whether any keeps it.
+    // For each snapshot that a tag or branch leads to, this says whether any of them keeps it.
     let mut reached = BTreeMap::new();
     let mut updates = Vec::new();
     for (name, reference) in metadata.refs() {

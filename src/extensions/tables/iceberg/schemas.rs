@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// Unlike those that other engines have dropped, such a column may return.
 const OWN_DROPS_PROPERTY: &str = "purlin.dropped-column-ids";
 
-/// Oldest first.
+/// The table's schemas, oldest first.
 fn history(metadata: &Metadata) -> Vec<Schema> {
     let schemas = metadata.get("schemas");
     let mut all =

@@ -19,7 +19,8 @@ use std::sync::Arc;
 
 pub(crate) struct Table {
     view: View,
-    /// What this writer has committed last. Before its claim, what it has read.
+    /// The position that this writer has committed last or, before its claim, the one that it has
+    /// read.
     position: Position,
     is_claimed: bool,
     /// Whether a failure may have left uncommitted files of this epoch.
@@ -117,6 +118,7 @@ impl Table {
         self.upkeep.set_expires_history(setting);
     }
 
+    /// What `check` says about the snapshots of other engines, if there are any.
     pub(super) async fn outlook(&self, setting: Option<bool>) -> Option<String> {
         history::outlook(&self.view, setting).await
     }
@@ -238,8 +240,8 @@ impl Table {
         self.view.access.catalog.publish().await
     }
 
-    /// `change` must have been made for the files that the table shows at this call. A conflict deletes
-    /// its [derived files](Change::derived).
+    /// Commits `change`, which must have been planned for the files that the table shows at this
+    /// call. A conflict deletes its [derived files](Change::derived).
     pub(crate) async fn commit(&mut self, change: &Change) -> Result<Outcome, Error> {
         assert!(self.is_claimed, "invariant: a writer claims an epoch before it commits");
         let id = self.view.access.instance.new_id();
@@ -263,6 +265,7 @@ impl Table {
         Ok(result)
     }
 
+    /// Retries a commit until its outcome is known, and takes over the new position and schema.
     fn settle<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
         Box::pin(async {
             let mut transaction =

@@ -15,10 +15,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// New files in one manifest.
+/// The most new files that one manifest lists.
 const ADDED_MAX: usize = 1_000;
 
-/// Differs once any writer has changed the columns.
+/// Identifies a table's columns. It differs once any writer has changed them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SchemaVersion {
     pub(super) id: i64,
@@ -52,7 +52,7 @@ pub(super) struct Transaction<'a> {
     written: Option<Written>,
     /// The manifests and lists of all attempts.
     stored: Vec<String>,
-    /// For each attempt, those that its snapshot leads to.
+    /// For each attempt, the stored files that its snapshot leads to.
     attempts: Vec<Vec<String>>,
     /// The sequence number of the last snapshot that was refused.
     refused: Option<i64>,
@@ -120,7 +120,8 @@ impl Ledger for Transaction<'_> {
     }
 
     fn reload(&mut self) -> Reply<'_, ()> {
-        // A schema that was not committed leaves its id to another.
+        // The cache is keyed by schema id, and the id of an uncommitted schema may now mean another
+        // schema.
         *self.formats = Formats::default();
         self.view.reload()
     }

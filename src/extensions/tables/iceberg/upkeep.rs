@@ -30,11 +30,12 @@ pub(super) struct Upkeep {
     references: References,
     /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
     expired: BTreeSet<String>,
+    /// Whether the orphaned files of earlier epochs have been deleted.
     has_swept: bool,
     last_sweep: Option<Instant>,
     last_failed_merge: Option<Instant>,
     warning: Option<String>,
-    /// The time and the table's sequence number.
+    /// When the last round ended, and the table's sequence number at its start.
     last_round: Option<(Instant, i64)>,
     last_warning: Option<Instant>,
 }
@@ -44,7 +45,8 @@ impl Upkeep {
         self.expires_history = setting;
     }
 
-    /// Returns whether there is more to do at once. Fails only if the writer cannot go on.
+    /// Runs a round if one is due, and returns whether there is more to do at once. Fails only if
+    /// the writer cannot go on.
     pub(super) async fn step(
         &mut self,
         view: &mut View,
@@ -65,7 +67,7 @@ impl Upkeep {
         Ok(has_more)
     }
 
-    /// A new epoch has begun.
+    /// Schedules another search for orphaned files, because a new epoch has begun.
     pub(super) fn sweep_again(&mut self) {
         (self.has_swept, self.last_sweep, self.last_round) = (false, None, None);
     }
@@ -117,7 +119,8 @@ impl Upkeep {
             || view.metadata().snapshots().len() + EXPIRED_MAX <= before)
     }
 
-    /// Adds no snapshot, and leaves the position alone. After a failure, the next round tries again.
+    /// Commits the expiry of snapshots, without adding a snapshot or changing the position. After a
+    /// failure, the next round tries again.
     async fn expire(&mut self, view: &mut View) -> Result<(), Error> {
         let custody = Custody::of(view, self.expires_history);
         let kept_from = custody.kept_from(view.metadata());
@@ -165,7 +168,7 @@ impl Upkeep {
         }
     }
 
-    /// Returns `false` if more snapshots must be read first.
+    /// Deletes the dead files. Returns `false` if more snapshots must be read first.
     async fn delete(&mut self, view: &View, names: &Names) -> Result<bool, Error> {
         let store = &view.access.store;
         if !self.references.follow(store, view.metadata()).await? {
@@ -204,7 +207,8 @@ impl Upkeep {
         self.warning.take()
     }
 
-    /// Rows keep flowing while upkeep fails, as it does without the right to delete.
+    /// Turns an error into a warning, so that rows keep flowing while upkeep fails, for example
+    /// without the right to delete.
     fn tolerate<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         if let Err(error) = &result {
             self.warn(format!(

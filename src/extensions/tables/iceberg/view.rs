@@ -7,15 +7,16 @@ use crate::commit::{Attempt, Instance, Names, Position};
 use crate::store::Store;
 use purlin_pipelines::{Error, Reply};
 
-/// With a pipeline's name, this is the property that holds its position.
+/// The prefix of the table property that holds a pipeline's position. The pipeline's name follows
+/// it.
 pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";
 
-/// The way to a table, which may not exist.
+/// The catalog and the store through which a pipeline reaches a table, which may not exist.
 pub(super) struct Access {
     pub(super) catalog: Box<dyn Catalog>,
     pub(super) store: Store,
     pub(super) instance: Instance,
-    /// For messages, as in `table shop.orders`.
+    /// The table's name in messages, as in `table shop.orders`.
     pub(super) name: String,
     pub(super) pipeline: String,
 }
@@ -64,7 +65,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Has no contents until it is reloaded.
+    /// Creates a view, which has no contents until it is reloaded.
     pub(super) fn new(access: Access, metadata: Metadata) -> Result<Self, Error> {
         Ok(Self {
             position: access.position(&metadata)?,

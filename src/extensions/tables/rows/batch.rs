@@ -4,7 +4,7 @@ use super::Row;
 use crate::types::Partition;
 use std::ops::Range;
 
-/// A run ends once it has this size, because limits are checked only between runs.
+/// A `Run` of rows ends at this size, because the limits of a file are checked only between runs.
 const RUN_BYTES: usize = 64 << 10;
 
 /// Rows of one layout, in order.

@@ -22,7 +22,7 @@ use shredder::{Scratch, Shredder};
 use std::sync::Arc;
 use tokens::{Kind, Tokens};
 
-/// A record without its value.
+/// The parts of a record other than its value.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Envelope<'a> {
     pub(crate) topic: &'a str,
@@ -46,7 +46,7 @@ impl Row {
         Run { partition: &self.partition, cells: self.cells.bytes(), rows: 1 }
     }
 
-    /// The memory that it takes in an open file.
+    /// The memory that the row takes in an open file.
     pub(crate) fn bytes(&self) -> usize {
         self.cells.bytes().len()
     }
@@ -55,7 +55,7 @@ impl Row {
         &self.partition
     }
 
-    /// 0 if the converter has no key.
+    /// The hash of the row's key, or 0 if the converter has no key.
     pub(crate) fn key_hash(&self) -> u128 {
         self.key_hash
     }
@@ -65,9 +65,9 @@ impl Row {
 pub(crate) struct Converter {
     layout: Arc<Layout>,
     plan: Arc<Plan>,
-    /// Each field with its source's leaf, which `void` does not need.
+    /// Each partition field with the leaf of its source column. A `void` transform needs no leaf.
     partition: Vec<(PartitionField, Option<usize>)>,
-    /// Positions in the plan's members.
+    /// The positions of the key columns in the plan's members.
     key: Vec<usize>,
     tokens: Tokens,
     scratch: Scratch,
@@ -130,7 +130,7 @@ impl Converter {
         self.scratch.add_warnings(fork.scratch);
     }
 
-    /// The error is the cause for a bad record.
+    /// Converts one record. An error says why the record is bad.
     pub(crate) fn row(&mut self, json: &[u8], envelope: &Envelope<'_>) -> Result<&Row, String> {
         let value = self.tokens.parse(json)?;
         let leaves = self.layout.leaves();
@@ -152,7 +152,8 @@ impl Converter {
         Ok(&self.row)
     }
 
-    /// The hash for an object with the key's columns, or for the bare value of a single one.
+    /// Hashes a key. `json` is an object with the key's columns, or the bare value of a key that
+    /// has one column.
     pub(crate) fn key_hash(&mut self, json: &[u8]) -> Result<u128, String> {
         let value = self.tokens.parse(json)?;
         let leaves = self.layout.leaves();

@@ -1,6 +1,6 @@
 //! A table's columns together with one record schema, prepared so that a row needs no look-ups.
 //!
-//! What would make every record of that schema bad is refused here.
+//! A schema under which every record would be rejected is refused here.
 
 use super::primitive::Reading;
 use crate::types::{Field, Incompatible, Reserved, Schema, Type, VALUE_COLUMN, path_of};
@@ -21,20 +21,21 @@ pub(super) struct Plan {
 /// How a whole value relates to the columns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Root {
-    /// It is an object with a member for each.
+    /// The value is an object with a member for each column.
     Object,
-    /// It goes into the column `value`.
+    /// The whole value goes into the column `value`.
     Value,
-    /// There is no schema, and no column but `value`, which takes whatever is no object.
+    /// There is no schema, and `value` is the only column. It takes any value that is not an
+    /// object.
     Either,
 }
 
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) required: bool,
-    /// The layout's primitive columns within it.
+    /// The layout's primitive columns within this field.
     pub(super) leaves: Range<usize>,
-    /// That of [`Shape::Labelled`].
+    /// The label, if the field's shape is [`Shape::Labelled`].
     pub(super) label: Option<String>,
     pub(super) form: Form,
 }

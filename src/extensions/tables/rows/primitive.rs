@@ -17,7 +17,8 @@ pub(super) enum Reading {
     Text,
     /// A string column takes JSON, in which strings keep their quotes.
     Json,
-    /// A number for a date or time counts so many nanoseconds. Other readings take only text.
+    /// A number for a date or time is in units of this many nanoseconds. The other readings accept
+    /// a date or time only as text.
     Unit(u64),
     /// A `float` in a `double` column, which must equal one that was stored before widening.
     Float,
@@ -120,7 +121,7 @@ fn integer(text: &str) -> Option<i128> {
     text.parse::<i64>().ok().map(i128::from).or_else(|| parse_unscaled(text, 0))
 }
 
-/// Days for a date, and otherwise microseconds.
+/// Converts a date to days, and a time or timestamp to microseconds.
 fn time(
     temporal: Temporal,
     reading: Reading,
@@ -180,7 +181,8 @@ fn expected_time(temporal: Temporal, reading: Reading, text: &str) -> String {
     )
 }
 
-/// `None` if there is no number, or if it is too large.
+/// Appends `number` in its stored form. Returns `None` if there is no number, or if it is too
+/// large.
 #[inline]
 pub(super) fn store(number: Option<i128>, storage: Storage, buffer: &mut Vec<u8>) -> Option<()> {
     match storage {

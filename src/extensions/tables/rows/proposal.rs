@@ -8,7 +8,7 @@ use purlin_schema::{Temporal, parse_float};
 const MEMBERS_MAX: usize = 1000;
 const DEPTH_MAX: usize = 8;
 
-/// What the sample has had at one position.
+/// What the sample contains at one position of its JSON values.
 #[derive(Default)]
 enum Seen {
     #[default]
@@ -24,7 +24,8 @@ enum Seen {
 /// A line of TOML with which every object of the sample converts. It omits members that are always
 /// null, or of several kinds, so those go to `_rest`. `None` if no member is left.
 ///
-/// `is_text` tells that the rows have only strings, as those from CSV do, so quotes say nothing.
+/// `is_text` means that the rows have only strings, as those from CSV do, so a quoted value may
+/// still be a number or a boolean.
 pub(crate) fn propose_columns(sample: &[&[u8]], is_text: bool) -> Option<String> {
     let mut tokens = Tokens::default();
     let mut seen = Seen::Nothing;

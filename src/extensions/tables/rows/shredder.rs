@@ -10,7 +10,8 @@ use purlin_schema::shortened;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A list of empty objects becomes a null for each field of each, so a small record can be a huge row.
+/// The size that any row may have, in addition to `ROW_BYTES_PER_JSON_BYTE` for each byte of its
+/// JSON. A limit is needed because a list of empty objects becomes a null for every field of each.
 const ROW_BYTES_FREE: usize = 16 << 20;
 const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 
@@ -31,7 +32,7 @@ pub(super) struct Scratch {
     key_bytes: Vec<u8>,
     value: Vec<u8>,
     rest: Vec<u8>,
-    /// By leaf. `None` once it was taken.
+    /// The warning of each leaf, or `None` once it has been reported.
     warnings: BTreeMap<usize, Option<String>>,
 }
 
@@ -90,13 +91,13 @@ impl Path<'_> {
     }
 }
 
-/// Writes one row. Its errors are causes for a bad record.
+/// Writes the cells of one row. An error says why the record is bad.
 pub(super) struct Shredder<'a> {
     plan: &'a Plan,
     leaves: &'a [Leaf],
     cells: &'a mut Cells,
     scratch: &'a mut Scratch,
-    /// The lists and maps around the current value.
+    /// The number of lists and maps around the current value.
     depth: u8,
     bytes_max: usize,
 }
@@ -145,7 +146,7 @@ impl<'a> Shredder<'a> {
         self.value(node, value, Levels::default(), &Path::Member(&Path::Root, &node.name))
     }
 
-    /// `levels` are those that a null would get.
+    /// Writes a field's value. `levels` are those that a null would get.
     #[inline(always)]
     fn value(
         &mut self,
@@ -224,8 +225,8 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
-    /// A repeated member has its last value. Among the names of a renamed column, a value wins over null,
-    /// and then the current name does.
+    /// Writes the members of an object. If a member is repeated, its last value wins. Among the
+    /// names of a renamed column, a value wins over null, and then the current name does.
     fn object(
         &mut self,
         members: &Members,
@@ -328,7 +329,8 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
-    /// Pushes the last of each key on `pending`. One repeated key makes DuckDB fail a whole scan.
+    /// Pushes the index of each key's last occurrence on `pending`. A repeated key would make
+    /// DuckDB fail a whole scan.
     fn distinct_keys(
         &mut self,
         node: &Node,
@@ -417,7 +419,7 @@ impl<'a> Shredder<'a> {
         }
         for (index, header) in envelope.headers.iter().enumerate() {
             let levels = within(element, of_item(levels, index, 1));
-            // As Java's consumer reads it.
+            // Invalid UTF-8 is replaced, as Java's consumer does.
             let key = String::from_utf8_lossy(&header.key);
             self.bytes(&parts.nodes[0], Some(key.as_bytes()), levels, path)?;
             self.bytes(&parts.nodes[1], header.value.as_deref(), levels, path)?;

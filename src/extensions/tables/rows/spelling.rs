@@ -1,4 +1,4 @@
-//! Whether the strings of a column spell numbers or booleans, for a proposal.
+//! Detects whether the strings of a column spell numbers or booleans, to propose its type.
 //!
 //! Codes such as `007` and `+4930123` stay strings, because a number would lose their form.
 
@@ -10,16 +10,16 @@ const AMOUNT_SCALE_MAX: usize = 4;
 /// A proposed precision leaves room for values that are so many digits longer than the sample's.
 const SPARE_DIGITS: usize = 4;
 
-/// What the strings have had so far.
+/// What the strings of a column have looked like so far.
 #[derive(Default)]
 pub(super) struct Spelling {
     has_booleans: bool,
     has_exponents: bool,
-    /// Whether one is neither a number nor a boolean.
+    /// Whether some string is neither a number nor a boolean.
     has_words: bool,
     /// The fewest and the most digits after the point. `None` without numbers.
     scales: Option<(usize, usize)>,
-    /// Whether a number is no `long`.
+    /// Whether some value does not fit a `long`.
     exceeds_long: bool,
     /// The most digits before the point.
     whole_digits: usize,
@@ -47,7 +47,8 @@ impl Spelling {
         self.whole_digits = self.whole_digits.max(whole.len());
     }
 
-    /// Unless `is_text`, the producer has chosen quotes, which among numbers only decimals need.
+    /// The type that the strings spell, if any. Unless `is_text`, the producer has chosen the
+    /// quotes, so only decimals of a fixed scale are taken for numbers.
     pub(super) fn kind(&self, is_text: bool) -> Option<Type> {
         let Some((least, scale)) = self.scales else {
             return (self.has_booleans && is_text).then_some(Type::Boolean);
@@ -61,7 +62,7 @@ impl Spelling {
         }
         let digits = self.whole_digits + scale;
         match scale {
-            // Longer ones are identifiers.
+            // Integers that do not fit a `long` are taken for identifiers.
             0 => (!self.exceeds_long).then_some(Type::Long),
             _ if digits > 38 => None,
             _ => {

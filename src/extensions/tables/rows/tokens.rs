@@ -22,10 +22,10 @@ pub(super) enum Kind {
 #[derive(Clone, Copy)]
 struct Token {
     kind: Kind,
-    /// Its bytes in the text.
+    /// The token's byte range in the text.
     start: u32,
     end: u32,
-    /// The token after all that it contains.
+    /// The index of the next token that this one does not contain.
     next: u32,
     /// The bytes in `Tokens::unescaped` of a string with escapes; otherwise empty.
     unescaped: (u32, u32),
@@ -46,7 +46,7 @@ pub(super) struct Value<'a> {
 }
 
 impl Tokens {
-    /// The error is the cause for a bad record.
+    /// Parses one JSON value. An error says why the record is bad.
     pub(super) fn parse<'a>(&'a mut self, json: &'a [u8]) -> Result<Value<'a>, String> {
         let refuse = |at: usize| {
             let advice =
@@ -123,7 +123,7 @@ impl<'a> Value<'a> {
         std::iter::from_fn(move || Some((items.next()?, items.next()?)))
     }
 
-    /// For a message.
+    /// Describes the value for an error message.
     pub(super) fn describe(self) -> String {
         match self.kind() {
             Kind::Array => "an array".to_owned(),
@@ -133,7 +133,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Its methods return `None` at an error.
+/// Splits JSON into tokens. Its methods return `None` at an error.
 struct Parser<'a> {
     text: &'a str,
     bytes: &'a [u8],

@@ -1,7 +1,8 @@
 //! Follows an `ALTER TABLE` in the source of an upsert table. Pure.
 //!
-//! The source then truncates the table, and sends it again. No row outlasts that, so any column can go.
-//! What the settings declare is the user's to change: the pipeline stops, and says how.
+//! The source then truncates the table, and sends it again. No row survives that, so any column can
+//! be dropped. If the settings contradict the new columns, the pipeline stops, and tells the user
+//! what to change.
 
 use super::options::Options;
 use crate::types::{Field, Reserved, Schema, Type};
@@ -19,7 +20,7 @@ pub(super) struct TruncationStatus<'a> {
 }
 
 impl TruncationStatus<'_> {
-    /// Of a table without a past.
+    /// The status of a table that has had no truncation and has no other writer.
     pub(super) const NEW: Self = Self { is_obsolete: &|_| false, is_shared: false };
 }
 
@@ -52,7 +53,7 @@ impl<'a> Reload<'a> {
         })
     }
 
-    /// Whether it removes what the record at `index` writes.
+    /// Whether this truncation removes what the record at `index` writes.
     pub(super) fn covers(&self, index: usize, record: &Record) -> bool {
         match source_position_of(record)
             .filter(|source_position| source_position.generation == self.source_position.generation)
@@ -73,8 +74,9 @@ pub(super) fn filled(fields: &[Field]) -> Vec<&str> {
     names.filter(|name| Reserved::named(name).is_none()).collect()
 }
 
-/// Fails if the settings keep the table from following. The columns of `table` follow by themselves
-/// if a schema describes the source. `row` is `None` for a truncation.
+/// Fails if the settings keep the table from following the alteration. If a schema describes the
+/// source (`is_described`), the columns of `table` follow automatically. `row` is `None` for a
+/// truncation.
 pub(super) fn check(
     options: &Options,
     table: Option<&Schema>,

@@ -47,6 +47,7 @@ pub(super) async fn columns(
     Ok(lines)
 }
 
+/// Drafts the table's format from the sample and the topics' latest schemas, without writing.
 async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
     if !has_own_schemas(context) {
         return mapper.foresee(&None).await;

@@ -8,10 +8,10 @@ use purlin_pipelines::{Origin, Record, WriteError};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// A thread takes about this much at a time. A smaller write starts no thread.
+/// A thread converts about this many bytes of records at a time. A smaller write starts no thread.
 const SHARE_BYTES: usize = 64 << 10;
 
-/// With more, reading the records would take most of the time.
+/// With more threads, reading the records would take most of the time.
 const THREADS_MAX: usize = 4;
 
 static THREADS: LazyLock<usize> =
@@ -27,7 +27,7 @@ struct Share<'a> {
     converters: BTreeMap<&'a Source, Converter>,
     rows: Batch,
     rejected: Vec<(usize, String)>,
-    /// False after a panic.
+    /// Whether the conversion has finished. It stays false after a panic.
     is_complete: bool,
 }
 

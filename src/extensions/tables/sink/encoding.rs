@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
-/// Two keep up with the runner. glibc keeps freed memory for each thread that has encoded, which
-/// rules out the many threads of the blocking pool.
+/// The threads that encode row groups. Two are enough to keep up with the runner. The blocking pool
+/// is not used, because glibc keeps freed memory for each of its many threads.
 static ENCODERS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(2).thread_name("purlin-encode").build()
 });
@@ -21,7 +21,7 @@ pub(super) struct Encoding {
 }
 
 impl Encoding {
-    /// `None` for a group without rows.
+    /// Starts to encode `group`. Returns `None` if it has no rows.
     pub(super) fn start(group: RowGroup) -> Result<Option<Self>, Error> {
         let bytes @ 1.. = group.bytes() else { return Ok(None) };
         let _inside = ENCODERS.as_ref().map_err(fatal)?.enter();

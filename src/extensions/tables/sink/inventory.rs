@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) struct Inventory {
-    /// Oldest first.
+    /// The data files, oldest first.
     pub(super) data: Vec<Item>,
     deletes: Vec<Arc<LiveFile>>,
 }

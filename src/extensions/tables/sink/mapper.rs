@@ -19,7 +19,7 @@ use purlin_schema::{SchemaId, Shape};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// So many schemas force a commit, after which they are forgotten.
+/// Caching more record schemas than this forces a commit, after which the cache is cleared.
 const SOURCES_MAX: usize = 256;
 
 /// The schema of a record's value. `None` stands for `subject`, or else for plain JSON.
@@ -65,14 +65,14 @@ pub(super) struct Mapper {
     subject: Source,
     /// Whether jq replaces the values, which then need not have their source's columns.
     transforms: bool,
-    /// `None` until the table exists, or a batch was accepted.
+    /// The format of the rows so far. It is `None` until the table exists, or a batch was accepted.
     accepted: Option<Arc<Format>>,
     draft: Option<Arc<Format>>,
     last_column_id: i32,
     wanted: BTreeMap<Source, Wanted>,
-    /// For the newest format, which has the columns of each of these sources.
+    /// A converter to the newest format for each record schema whose columns that format has.
     converters: Converters,
-    /// For tombstones, which have no schema.
+    /// Converts the keys of tombstones, which have no schema.
     key_converter: Option<Converter>,
 }
 
@@ -172,7 +172,8 @@ impl Mapper {
         self.prepare_for(records, TruncationStatus::NEW).await
     }
 
-    /// The same for a table that has had truncations. Events that those cover shape no column.
+    /// As `prepare`, for a table that has had truncations. An event that a truncation covers does
+    /// not affect the columns.
     pub(super) async fn prepare_for(
         &mut self,
         records: &[Record],
@@ -208,7 +209,8 @@ impl Mapper {
         self.draft_for(&sources, reload).await
     }
 
-    /// A table that has other sources keeps its key, under which all later events would be bad.
+    /// Fails if the source's key has changed. A table that has other sources keeps its old key,
+    /// under which all later events would be rejected.
     fn require_same_key(&self, wanted: &Wanted) -> Result<(), String> {
         let follows = self.options.follows_key() && wanted.is_described();
         let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
@@ -227,7 +229,8 @@ impl Mapper {
         ))
     }
 
-    /// Stops where the settings contradict an altered source table. Returns its truncations.
+    /// Stops the pipeline if the settings contradict an altered source table. Returns the
+    /// truncations among `records`.
     async fn check_alterations(
         &mut self,
         records: &[Record],
@@ -298,7 +301,8 @@ impl Mapper {
         self.draft_for(&[(0, source)], None).await.map_err(failure_of)
     }
 
-    /// Each source comes with the index of its first record. The schema begins anew at `reload`.
+    /// Drafts a format that holds `sources`, each of which comes with the index of its first
+    /// record. With `reload`, the schema starts from the columns after that truncation.
     async fn draft_for(
         &mut self,
         sources: &[(usize, &Source)],
@@ -475,7 +479,7 @@ fn sources_of(records: &[Record]) -> Vec<(usize, &Source)> {
     sources
 }
 
-/// A sink's own test of a row.
+/// A sink's own check of a row. An error says why the record is bad.
 pub(super) type Vet = fn(&Format, &Row) -> Result<(), String>;
 
 /// Whether values come with schemas, so that the settings alone do not tell the columns.
@@ -483,7 +487,7 @@ pub(super) fn has_own_schemas(context: &Context) -> bool {
     context.decodes && !context.transforms
 }
 
-/// The error where no runner can set records aside.
+/// Converts a write's error for a caller that cannot set bad records aside.
 pub(super) fn failure_of(error: WriteError) -> Error {
     match error {
         WriteError::Failed(error) | WriteError::Stopped(_, error) => error,

@@ -17,17 +17,20 @@ const MEMORY_BYTES_MAX: usize = 96 << 20;
 const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
 const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
-/// To free memory, a file's size counts once more for each so many bytes that other files have got
-/// since its last row. By size alone, the past days of a backlog would crowd out the current one.
+/// When a file is chosen to free memory, its size counts once more for every `IDLE_BYTES` that
+/// other files have received since its last row. By size alone, the past days of a backlog would
+/// crowd out the current one.
 const IDLE_BYTES: u64 = 8 << 20;
-/// A file that has been idle for this long is closed to free memory. Ending only its row group would
-/// fill the budget with footers, which cannot reuse the memory that rows have freed on another thread.
+/// A file is closed to free memory if other files have received this many bytes since its last row.
+/// Ending only its row group would fill the budget with footers, which cannot reuse the memory that
+/// rows have freed on another thread.
 const ABANDONED_BYTES: u64 = 4 * IDLE_BYTES;
-/// Of closed files that wait to be sent together.
+/// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// So many closed files force a commit.
+/// This many closed files force a commit.
 const CLOSED_FILES_MAX: usize = 1_000;
-/// Summed over the files of a commit. Further files go without, which only makes filters read them.
+/// The most column metrics in all files of a commit. Further files get none, so filtered scans
+/// cannot skip them.
 const COLUMN_METRICS_MAX: usize = 250_000;
 
 /// Where a sink puts new files.
@@ -43,7 +46,7 @@ pub(super) trait Destination: Sync {
 
 #[derive(Default)]
 pub(super) struct OpenFiles {
-    /// Of all open files.
+    /// The format that all open files have.
     format: Option<Arc<Format>>,
     open: BTreeMap<Partition, OpenFile>,
     memory_bytes: usize,
@@ -79,7 +82,7 @@ impl OpenFile {
         self.writer.memory_bytes() + 2 * self.encoding_bytes() + self.upload.buffered()
     }
 
-    /// Ends the open row group, unless so many bytes of cells fit it.
+    /// Ends the open row group, unless `bytes` more bytes of cells fit it.
     pub(super) async fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
         if !self.writer.has_capacity(bytes) {
             Box::pin(self.end_row_group()).await?;
@@ -217,7 +220,7 @@ impl OpenFiles {
         self.add_encoded(file, upload, rest).await
     }
 
-    /// The same for a file whose upload lacks only `rest`.
+    /// Makes an encoded file a part of the commit. Its upload lacks only `rest`.
     pub(super) async fn add_encoded(
         &mut self,
         file: DataFile,

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 #[derive(Clone)]
 pub(super) struct Options {
     pub(super) columns: Vec<Field>,
-    /// Its latest schema describes the values that have none of their own.
+    /// The registry subject whose latest schema describes the values that have no schema of their
+    /// own.
     pub(super) subject: Option<String>,
     pub(super) partition_by: Option<Vec<PartitionBy>>,
-    /// Empty unless the mode is `upsert`. If it is empty then too, the source's key applies.
+    /// The key columns, which only the mode `upsert` has. If it has none, the source's key applies.
     pub(super) key: Vec<String>,
     is_upsert: bool,
     pub(super) dialect: Dialect,
-    /// `None` if an Iceberg table's pipeline has not decided.
+    /// The setting `spark_compatible`, or `None` if an Iceberg table's pipeline does not set it.
     pub(super) is_for_spark: Option<bool>,
 }
 
@@ -120,7 +121,8 @@ fn parse_columns(settings: &mut Settings<'_>) -> Result<Vec<Field>, Error> {
     Ok(columns)
 }
 
-/// Reads `properties`, and checks those that the sink obeys: a mistake would outlast its correction.
+/// Reads `properties`, and validates those that the sink obeys. They apply only to a new table, so
+/// correcting a mistake in the pipeline file later would have no effect.
 pub(super) fn parse_properties(
     settings: &mut Settings<'_>,
 ) -> Result<BTreeMap<String, String>, Error> {

@@ -23,7 +23,7 @@ use serde_json::json;
 const STAGED: &str = "staged";
 /// The longest name of a directory on common file systems.
 const SEGMENT_BYTES_MAX: usize = 255;
-/// Of a partition's path. S3 allows 1,024 bytes with the prefix and the file's name.
+/// The longest path of a partition. S3 allows 1,024 bytes with the prefix and the file's name.
 const PATH_BYTES_MAX: usize = 600;
 
 pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
@@ -72,7 +72,7 @@ impl Connector {
             let Some(stamps) = directory.journal.stamps() else { return Ok(None) };
             Ok::<_, Error>(directory.mismatch(&stamps, &stamps.list().await?, &staged))
         };
-        // A running instance may commit between the reads of one look.
+        // A running instance may commit between the reads, so a mismatch must be seen twice.
         match look().await? {
             Some(cause) if look().await?.as_ref() == Some(&cause) => Err(Error::Fatal(cause)),
             _ => Ok(()),
@@ -241,7 +241,8 @@ impl Directory {
         paths.filter_map(serde_json::Value::as_str).map(urls).collect()
     }
 
-    /// The error, unless the folder is as old as the journal. `staged` was listed before the stamps were `found`.
+    /// Returns an error message if the folder and the journal are from different times. `staged`
+    /// must have been listed before the stamps in `found`.
     fn mismatch(&self, stamps: &Stamps, found: &[u64], staged: &[String]) -> Option<String> {
         let last = found.last().copied().unwrap_or(0);
         let count = Stamps::count(self.journal.position());
@@ -264,7 +265,8 @@ impl Directory {
         ))
     }
 
-    /// A file that is no longer staged has been published, and a user may have deleted it since.
+    /// Copies staged files to their final URLs, and unstages them. A file that is no longer staged
+    /// has been published, and a user may have deleted it since.
     async fn publish(&self, files: &[(String, String)]) -> Result<(), Error> {
         for files in files.chunks(REQUESTS_MAX) {
             try_join_all(files.iter().map(|(staged, url)| self.store.copy(staged, url))).await?;

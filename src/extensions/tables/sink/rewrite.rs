@@ -14,10 +14,10 @@ use futures::future::try_join_all;
 use purlin_pipelines::{Error, Rewrite, Rewritten};
 use std::collections::BTreeSet;
 
-/// Files that one commit replaces.
+/// The most files that one commit replaces.
 const FILES_MAX: usize = 100;
 
-/// Commits in a row that may lose to other writers.
+/// How many commits in a row may conflict with other writers.
 const CONFLICTS_MAX: u32 = 10;
 
 pub(super) async fn table(
@@ -186,7 +186,8 @@ pub(super) async fn folder(
     Ok(done)
 }
 
-/// Returns whether the file is an outdated one of Purlin's.
+/// Rewrites the file if it is an outdated one of Purlin's, except in a dry run. Returns whether it
+/// is outdated.
 async fn replace(store: &Store, mut file: LiveFile, is_dry_run: bool) -> Result<bool, Error> {
     let footer = StoredFile::open(store, &file).await?.footer;
     let Some(schema) = footer.schema().ok().filter(|_| footer.has_total_order()) else {

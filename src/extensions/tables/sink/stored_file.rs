@@ -12,7 +12,7 @@ use std::ops::Range;
 
 /// The first request takes this much from a file's end, and so all of a small file.
 const TAIL_BYTES: u64 = 1 << 20;
-/// Iceberg for Java ends a row group at 128 MiB.
+/// The most bytes that one request reads. Iceberg for Java ends a row group at 128 MiB.
 const RANGE_BYTES_MAX: u64 = 192 << 20;
 
 /// A data file whose footer has been read.

@@ -24,7 +24,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How long a failing request is repeated before the pipeline reports an outage.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Clients that are kept. Each renewal of credentials makes a new one.
+/// The most clients that are cached. Each renewal of credentials makes a new one.
 const CLIENTS_MAX: usize = 8;
 
 /// Settings of a store, under the names of their environment variables.
@@ -39,7 +39,7 @@ pub(crate) trait Vendor: Send + Sync {
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables>;
 }
 
-/// Clones share their connections.
+/// Reads and writes files by URL. Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct Store {
     instance_credentials: bool,
@@ -128,7 +128,7 @@ impl Store {
     }
 
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {
-        // SeaweedFS puts one into the location of a table in a nested namespace.
+        // SeaweedFS puts a control character into the location of a table in a nested namespace.
         if url.contains(|character: char| character.is_ascii_control()) {
             return Err(Error::Fatal(format!(
                 "cannot use {}, which has a control character; use a table in another location or namespace",
@@ -200,7 +200,7 @@ impl Store {
         Ok(found.map(|object| object.bytes))
     }
 
-    /// By the store's clock. `None` if the file does not exist.
+    /// When the file was last written, by the store's clock. `None` if the file does not exist.
     pub(crate) async fn modified_ms(&self, url: &str) -> Result<Option<i64>, Error> {
         let (bucket, name) = self.locate(url).await?;
         Box::pin(bucket.modified_ms(name)).await.map_err(|error| failed("read", url, &error))
@@ -215,7 +215,7 @@ impl Store {
         Box::pin(bucket.put(name, bytes)).await.map_err(|error| failed("write", url, &error))
     }
 
-    /// Returns `None` if the file exists with other content.
+    /// Creates a file, unless it exists. Returns `None` if it exists with other content.
     pub(crate) async fn create(&self, url: &str, bytes: Bytes) -> Result<Option<Version>, Error> {
         let (bucket, name) = self.locate(url).await?;
         Box::pin(bucket.put_if(name, bytes, None))
@@ -269,7 +269,7 @@ impl Store {
         bucket.files(prefix).await.map_err(|error| failed("list", directory, &error))
     }
 
-    /// A file that is already gone is no error.
+    /// Deletes files. A file that is already gone is no error.
     pub(crate) async fn remove(&self, urls: &[String]) -> Result<(), Error> {
         for urls in urls.chunk_by(|a, b| split(a).0 == split(b).0) {
             let (bucket, _) = self.locate(&urls[0]).await?;

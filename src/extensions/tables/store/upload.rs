@@ -9,7 +9,8 @@ use purlin_pipelines::Error;
 /// The smallest part that S3 takes. Some stores also need parts of equal size.
 const PART_BYTES: usize = 5 << 20;
 
-/// Holds at most one part in memory. A smaller file takes a single request.
+/// An upload in progress, which holds at most one part in memory. A smaller file takes a single
+/// request.
 pub(crate) struct Upload {
     store: Store,
     url: String,
@@ -64,7 +65,7 @@ impl Upload {
 }
 
 impl Drop for Upload {
-    /// Stores charge for the parts of an abandoned upload.
+    /// Aborts an unfinished upload, because stores charge for its parts.
     fn drop(&mut self) {
         let (Some(parts), Ok(_)) = (self.parts.take(), tokio::runtime::Handle::try_current())
         else {

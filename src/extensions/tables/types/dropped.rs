@@ -19,7 +19,8 @@ impl Schema {
         paths
     }
 
-    /// A copy that knows only the dropped fields that `wanted` has. The others are like any member without a column.
+    /// A copy that treats as dropped only the fields that `wanted` has. The other dropped fields
+    /// are handled like any member without a column.
     pub(crate) fn dropping_only(&self, wanted: &Wanted) -> Self {
         let mut schema = self.clone();
         keep_wanted(&mut schema.fields, &mut schema.dropped, wanted.fields());

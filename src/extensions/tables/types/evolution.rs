@@ -109,7 +109,8 @@ enum Conflict {
     },
 }
 
-/// `new` is one of `siblings`.
+/// Adds `new` to `fields`, or unites it with the field of its name. `siblings` are the fields of
+/// its struct, including `new`.
 fn add(
     fields: &mut Vec<Field>,
     new: &Field,
@@ -169,7 +170,8 @@ impl Type {
     }
 }
 
-/// No schema maps to `uuid` or `fixed`, so a table has those because its owner chose them.
+/// Whether a `stored` column can hold values of the type `new`. No record schema maps to `uuid` or
+/// `fixed`, so a table has those because its owner chose them.
 fn holds(stored: &Type, new: &Type) -> bool {
     stored == new
         || widens(new, stored)
@@ -186,7 +188,8 @@ fn widens(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// Siblings come before their children, as when Java's catalogs number a new table.
+/// Numbers the fields that have no id. Siblings come before their children, as when Java's catalogs
+/// number a new table.
 fn assign_ids(fields: &mut [Field], last_id: &mut i32) {
     for field in fields.iter_mut().filter(|field| field.id < 0) {
         *last_id += 1;

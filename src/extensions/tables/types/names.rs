@@ -148,7 +148,8 @@ fn is_in_word(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Other systems disagree on the sizes behind their names, so those get advice and no meaning.
+/// The types to suggest for an unknown name. Names from other systems are not accepted, because
+/// those systems disagree on their sizes.
 fn instead_of(word: &str) -> &'static str {
     match word {
         "bool" => "boolean",

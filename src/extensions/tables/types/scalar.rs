@@ -11,13 +11,13 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Debug)]
 pub(crate) enum Scalar {
     Boolean(bool),
-    /// Also a date, in days since 1970.
+    /// An `int`, or a date in days since 1970.
     Int(i32),
-    /// Also a time or a timestamp, in microseconds.
+    /// A `long`, or a time or timestamp in microseconds.
     Long(i64),
     Float(f32),
     Double(f64),
-    /// Unscaled.
+    /// The unscaled value of a decimal.
     Decimal(i128),
     String(String),
     /// A `binary`, `fixed` or `uuid`.
@@ -130,7 +130,8 @@ impl Scalar {
         }
     }
 
-    /// Widening does not change it, so a partition stays the same partition.
+    /// The key by which values are ordered and compared. Widening a column does not change it, so a
+    /// partition stays the same partition.
     fn sort_key(&self) -> (i128, &[u8]) {
         let total = |value: f64| {
             let bits = value.to_bits().cast_signed();

@@ -21,10 +21,11 @@ pub(crate) enum Reserved {
 }
 
 impl Reserved {
-    /// The second name of `_partition`, which Spark keeps for a column of its own.
+    /// The alternative name of `_partition`, because Spark reserves that name for a column of its
+    /// own.
     pub(crate) const SPARK_PARTITION: &str = "_topic_partition";
 
-    /// Every new table has these.
+    /// The columns for a record's position, timestamp, key and headers, which every new table has.
     pub(super) const ENVELOPE: [Self; 6] =
         [Self::Topic, Self::Partition, Self::Offset, Self::Timestamp, Self::Key, Self::Headers];
 
@@ -108,7 +109,7 @@ impl Wanted {
         Ok(Self { fields, declared, shape: shape.cloned(), key: None })
     }
 
-    /// For the events of a table that their source has described.
+    /// The columns for the events of a table that their source has described.
     pub(crate) fn described(declared: &[Field], table: &Description) -> Result<Self, Incompatible> {
         let mut fields = Vec::new();
         for column in &table.columns {
@@ -134,7 +135,7 @@ impl Wanted {
         self.key.is_some()
     }
 
-    /// Empty unless it is described, and has one.
+    /// The source table's key. It is empty unless the schema describes a table that has a key.
     pub(crate) fn key(&self) -> &[String] {
         self.key.as_deref().unwrap_or_default()
     }
@@ -162,7 +163,8 @@ fn has_struct(kind: &Type) -> bool {
     matches!(kind, Type::Struct(_)) || kind.children().iter().any(|field| has_struct(&field.kind))
 }
 
-/// Tables depend on this mapping, so it can never change.
+/// The column type for a schema's shape. Existing tables depend on this mapping, so it can never
+/// change.
 fn type_of(shape: &Shape) -> Type {
     match shape {
         Shape::Boolean => Type::Boolean,

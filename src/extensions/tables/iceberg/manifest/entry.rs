@@ -19,7 +19,8 @@ const SPLIT_OFFSETS: i32 = 132;
 const CONTENT: i32 = 134;
 const REFERENCED_FILE: i32 = 143;
 
-/// Maps by column: the id of the field, and that of its key. The value has the next one.
+/// Each map from column to metric has two ids here: that of its field, and that of its key. The id
+/// of its value follows the key's.
 const COLUMN_SIZES: (i32, i32) = (108, 117);
 const VALUE_COUNTS: (i32, i32) = (109, 119);
 const NULL_COUNTS: (i32, i32) = (110, 121);
@@ -39,7 +40,7 @@ pub(crate) struct LiveFile {
     pub(crate) bytes: u64,
     /// The data sequence number.
     pub(crate) sequence: i64,
-    /// Of position deletes: bounds of the paths in them, if they are known.
+    /// For a position delete file, the bounds of the data file paths in it, if they are known.
     pub(crate) targets: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -120,7 +121,8 @@ impl Entry {
         Self { status: Status::Added, snapshot_id, sequence, file_sequence: Some(sequence), file }
     }
 
-    /// Missing numbers are inherited from the manifest's, which are given.
+    /// Reads an entry. If it has no snapshot id or sequence number, it inherits the manifest's,
+    /// which are the arguments.
     pub(super) fn read(mut record: Datum, snapshot_id: i64, sequence: i64) -> Option<Self> {
         let status = *[Status::Existing, Status::Added, Status::Deleted]
             .get(record.get(STATUS).integer()? as usize)?;

@@ -5,7 +5,8 @@ use crate::iceberg::metadata::Metadata;
 use crate::types::{Partition, PartitionSpec, Scalar, Schema, Type, decimal_bytes};
 use serde_json::{Value, json};
 
-/// The only empty list in it takes the partition's fields. BigQuery needs the names `r2` and `r102`.
+/// The Avro schema of an entry. Its only empty list is replaced with the partition's fields.
+/// BigQuery needs the names `r2` and `r102`.
 const ENTRY_SCHEMA: &str = include_str!("entry.avsc");
 
 pub(in crate::iceberg) struct Format {
@@ -79,7 +80,7 @@ impl Format {
         )
     }
 
-    /// Also reads values from before their column was widened.
+    /// Decodes a partition, including values that were written before their column was widened.
     pub(super) fn partition(&self, record: &Datum) -> Option<Partition> {
         // A field under another id would turn into null, and filters would then miss the file.
         let Datum::Record(values) = record else {

@@ -162,7 +162,7 @@ impl Manifest {
         tally.into_manifest(listed)
     }
 
-    /// A manifest of new files only, for an attempt with another sequence number.
+    /// Copies a manifest that has only new files, for an attempt with another sequence number.
     pub(super) fn at_sequence(&self, sequence: i64) -> Self {
         let mut listed = self.listed.clone();
         listed.0.set(SEQUENCE, Datum::Integer(sequence));

@@ -35,7 +35,7 @@ impl Grants {
         self.config.retain(|key, _| key.ends_with(".endpoint") || key.ends_with(".region"));
     }
 
-    /// Half of the time that the first credential to expire has left.
+    /// The time until the credentials are renewed: half of what the first one to expire has left.
     pub(super) fn renewal(&self, now_ms: i64) -> Duration {
         let specific =
             items(&self.by_prefix).iter().filter_map(|grant| grant["config"].as_object());

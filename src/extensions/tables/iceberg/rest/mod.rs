@@ -24,7 +24,8 @@ use tokio::time::Instant;
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Old metadata files that are remembered for upkeep, which may never run.
+/// The most old metadata files that are remembered for deletion. The list is bounded because upkeep
+/// may never run.
 const UNLOGGED_MAX: usize = 1_000;
 
 pub(super) struct Rest {
@@ -34,7 +35,7 @@ pub(super) struct Rest {
     unlogged: Vec<String>,
 }
 
-/// What the catalog shares with the store, which renews its credentials here.
+/// The connection to the catalog. The store shares it, to renew its credentials.
 struct Endpoint {
     settings: Arc<RestSettings>,
     session: Session,
@@ -44,7 +45,7 @@ struct Endpoint {
     namespaces_url: String,
     tables_url: String,
     table_url: String,
-    /// With the time to renew them.
+    /// The storage credentials, and the time at which to renew them.
     grants: Mutex<(Grants, Instant)>,
 }
 
@@ -186,7 +187,7 @@ impl Endpoint {
     async fn create_namespace(&self) -> Result<Option<String>, Error> {
         let url =
             self.tables_url.strip_suffix("/tables").expect("invariant: `connect` appends that");
-        // A login that may not look may still create tables.
+        // A login that may not read the namespace may still be allowed to create tables.
         let found = self.session.send(url, None).await?;
         if found.status != StatusCode::NOT_FOUND {
             return Ok(found.json()["properties"]["location"].as_str().map(str::to_owned));

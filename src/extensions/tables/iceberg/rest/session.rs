@@ -18,7 +18,7 @@ use url::{Url, form_urlencoded};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Of a token whose server names none, or a longer one.
+/// The longest time for which a token is used, also if its server gives no lifetime.
 const TOKEN_SECONDS_MAX: u64 = 86_400;
 
 /// Characters of a server's message that are shown.
@@ -27,17 +27,18 @@ const MESSAGE_CHARS_MAX: usize = 400;
 /// A shorter value of a header is no secret, and hiding it would garble the server's message.
 const SECRET_BYTES_MIN: usize = 8;
 
-/// AWS sends a 400 for these causes, which pass.
+/// Phrases that mark a 400 from AWS as a temporary failure.
 const PASSING_CAUSES: [&str; 4] = ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
 
 pub(super) struct Session {
     instance: Instance,
-    /// As the setting `vended_credentials`, until a response has settled it.
+    /// Whether to ask the catalog for storage credentials. If `vended_credentials` is not set, a
+    /// response decides.
     vends: Mutex<Option<bool>>,
     settings: Arc<RestSettings>,
     client: Client,
     signer: Option<Signer>,
-    /// With the time to renew it.
+    /// The current token, and the time at which to renew it.
     token: Mutex<Option<(Secret, Instant)>>,
 }
 
@@ -130,12 +131,12 @@ impl Session {
         })
     }
 
-    /// A POST of `body`, or else a GET.
+    /// Sends a POST with `body`, or a GET if there is none.
     pub(super) fn send<'a>(&'a self, url: &'a str, body: Option<&'a Value>) -> Reply<'a, Response> {
         self.send_logged_in(url, body, false)
     }
 
-    /// The same for a request that returns a table, and may ask for credentials to its files.
+    /// Sends a request that returns a table, and may ask for credentials to its files.
     ///
     /// A catalog that cannot issue any refuses the request, in words that differ between versions. So
     /// the request is repeated without asking for them, until the catalog has once granted it.
@@ -164,7 +165,8 @@ impl Session {
         Ok(plain)
     }
 
-    /// The request is repeated once if a new token may help.
+    /// Sends a request with the login, and repeats it once if a new token may help. `delegates`
+    /// asks for storage credentials.
     fn send_logged_in<'a>(
         &'a self,
         url: &'a str,

@@ -11,7 +11,7 @@ pub(super) const DELEGATION_HEADER: &str = "x-iceberg-access-delegation";
 const RESERVED_HEADERS: [&str; 4] = ["content-length", "content-type", "host", "transfer-encoding"];
 
 pub(in crate::iceberg) struct RestSettings {
-    /// Without `/v1`, and without a final slash.
+    /// The catalog's URL, without `/v1` or a final slash.
     pub(in crate::iceberg) url: String,
     pub(in crate::iceberg) namespace: Vec<String>,
     pub(in crate::iceberg) table: String,

@@ -154,7 +154,7 @@ impl Run {
         require(live.is_empty(), "a live file was deleted").map(|()| stored)
     }
 
-    /// One run without faults must clean up after all the others.
+    /// Checks that one run without faults cleans up after all earlier runs.
     async fn recover(&self) -> CheckResult {
         let mut table = self.claim(PIPELINE, &self.world.instance()).await?;
         while table.upkeep(true).await? {}

@@ -196,7 +196,7 @@ impl World {
         versions.append(text.into()).await.ok()?.then_some(id)
     }
 
-    /// One way between a writer and the catalog.
+    /// Simulates one trip of a message between a writer and the catalog.
     async fn travel(&self) -> Result<&Mutex<CatalogState>, Error> {
         let catalog = self.catalog.as_ref().expect("a catalog");
         if self.is_faulty {

@@ -180,7 +180,7 @@ impl Run {
         }
     }
 
-    /// As the `parquet` sink does, with a note in place of each file.
+    /// Commits as the `parquet` sink does, with a note in place of each file.
     pub(super) async fn journal(&self, instance: &Instance) -> Result<(), Error> {
         let mut journal = Journal::claim(&self.world.store(), URL, PIPELINE, instance).await?;
         loop {

@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 /// How long a file that could not be merged is left alone.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
-/// After so many conflicts in a row, a run does not wait for its merges.
+/// After this many conflicts in a row, `step` reports no more work, so that the pipeline does not
+/// wait for its merges.
 const CONFLICTS_MAX: u32 = 3;
 
 pub(super) struct Merger {

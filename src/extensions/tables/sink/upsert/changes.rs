@@ -36,7 +36,7 @@ impl State {
 pub(super) struct NewRow {
     /// The row's position in the order of arrival.
     pub(super) serial: u64,
-    /// A later event may keep values from this.
+    /// The row's JSON, from which a later event may take the values that it omits.
     pub(super) json: Vec<u8>,
     pub(super) body: Body,
 }
@@ -51,15 +51,15 @@ pub(super) struct Partial {
     /// The key of the committed row.
     pub(super) base: u128,
     pub(super) names: Vec<String>,
-    /// Without its value.
+    /// The record, without its value.
     pub(super) record: Record,
 }
 
 #[derive(Default)]
 pub(super) struct Changes {
-    /// By the key's hash. `None` deletes the row.
+    /// The next row of each key, by the key's hash. `None` deletes the row.
     pub(super) rows: BTreeMap<u128, Option<Arc<NewRow>>>,
-    /// The last truncation, with which the pipeline's committed rows go.
+    /// The last truncation since the commit, which deletes the pipeline's committed rows.
     pub(super) truncation: Option<Origin>,
     pub(super) state: State,
     serial: u64,
@@ -92,7 +92,8 @@ impl Changes {
         self.bytes
     }
 
-    /// Adds all of the prepared `records`, or none. `is_committed` tells whether the table has a key.
+    /// Adds all of the prepared `records`, or none. `is_committed` tells whether the table has a
+    /// row for a key's hash.
     pub(super) fn add(
         &mut self,
         mapper: &mut Mapper,
@@ -160,7 +161,7 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// An error is the record's fault, and leaves no trace.
+    /// Applies one record. An error means that the record is bad, and changes nothing.
     fn add(&mut self, record: &'a Record, message: &Message<'a>) -> Result<(), String> {
         match (&message.source_table, &self.own.state.source) {
             (Some(name), Some(source)) if name.is(source) => {}
@@ -280,8 +281,9 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Notes it if a tombstone under the record's key would not delete the row with this hash. A key
-    /// that does not fit the columns needs no note, because its tombstone is bad anyway.
+    /// Records a mismatch if a tombstone with the record's key would not delete the row with this
+    /// hash. A key that does not fit the columns is not recorded, because its tombstone is rejected
+    /// anyway.
     fn check_key(&mut self, record: &'a Record, hash: u128) {
         let tombstone = Record {
             key: record.topic_key().cloned(),

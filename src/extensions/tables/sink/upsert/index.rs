@@ -1,4 +1,4 @@
-//! Where the rows of each key are.
+//! An in-memory index from the hash of each key to its rows in the table's files.
 //!
 //! The index follows the table's list of files, whoever has changed that. An entry whose row is
 //! deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
@@ -14,7 +14,8 @@ use purlin_pipelines::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// An entry of 24 bytes in a tree whose nodes are two thirds full, with its share of dead entries.
+/// The estimated memory for each row: an entry of 24 bytes in a tree whose nodes are two thirds
+/// full, with its share of dead entries.
 const ROW_BYTES: u64 = 48;
 
 /// A row, by its file's number in the index and its position in that file.
@@ -26,7 +27,7 @@ pub(super) struct RowId {
 
 pub(super) struct IndexedFile {
     pub(super) file: Arc<LiveFile>,
-    /// Ascending.
+    /// The positions of the deleted rows, in ascending order.
     pub(super) deleted: Vec<u64>,
     /// The files that `deleted` was read from.
     delete_files: BTreeSet<String>,
@@ -34,17 +35,18 @@ pub(super) struct IndexedFile {
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// A tree grows without a spike, and holds the repeated keys that another writer may leave.
+    /// The two halves of a key's hash, and a row. A tree grows without a spike in memory, and holds
+    /// the repeated keys that another writer may leave.
     entries: BTreeSet<(u64, u64, RowId)>,
     files: BTreeMap<u32, IndexedFile>,
     numbers: BTreeMap<String, u32>,
     last_number: u32,
     bytes_max: u64,
-    /// What the entries were read with.
+    /// The name mapping with which the entries were read.
     mapping: NameMapping,
 }
 
-/// Two halves need less padding than a `u128`.
+/// Builds an entry. The hash is split, because two halves need less padding than a `u128`.
 fn entry(hash: u128, file: u32, position: u32) -> (u64, u64, RowId) {
     ((hash >> 64) as u64, hash as u64, RowId { file, position })
 }

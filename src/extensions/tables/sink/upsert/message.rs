@@ -13,7 +13,7 @@ pub(in crate::sink) type Members<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
 pub(super) struct Message<'a> {
     pub(super) action: Action,
-    /// Without the members in `unchanged`.
+    /// The row, without the members in `unchanged`.
     pub(super) row: Object<'a>,
     /// The members whose large values the source has omitted.
     pub(super) unchanged: Vec<String>,
@@ -25,7 +25,7 @@ pub(super) struct Message<'a> {
     /// Whether it is a row that Debezium has made from an event.
     pub(super) is_flattened: bool,
     key: Option<Key<'a>>,
-    /// `None` unless it is an event.
+    /// The change event's `op`, or `None` if the record is not a change event.
     op: Option<Cow<'a, str>>,
 }
 
@@ -76,8 +76,8 @@ impl<'a> Message<'a> {
         Ok(message)
     }
 
-    /// Whether it is bad without an old row. After a change of key, Purlin's source omits values
-    /// only if a later event removes the row.
+    /// Whether the message must be rejected if the table has no old row for its omitted values.
+    /// After a change of key, Purlin's source omits values only if a later event removes the row.
     pub(super) fn needs_row(&self) -> bool {
         !self.unchanged.is_empty()
             && (self.op.as_deref() == Some("u") || self.source_position.is_none())
@@ -109,7 +109,8 @@ impl<'a> Message<'a> {
             if members.iter().any(has_value) {
                 continue;
             }
-            // Such bytes are often valid text, which matches no row: a tombstone would be lost.
+            // A key that is still encoded is often valid text, but matches no row, so a tombstone
+            // would be lost.
             if !matches!(record_key, Some(Key::Columns(_))) && has_encoded_key(record) {
                 return Err("the key is binary; in [decode], set key = true if it has a schema, \
                             or key_format if it is a number"
@@ -150,7 +151,8 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// Without a schema, Debezium's events name neither the unit of a time nor a decimal's scale.
+    /// Rejects times and decimals that Debezium has encoded as numbers and bytes. Without a schema,
+    /// its events name neither the unit of a time nor a decimal's scale.
     pub(super) fn refuse_debezium_encodings(&self, schema: &Schema) -> Result<(), String> {
         if (self.op.is_none() && !self.is_flattened) || self.source_position.is_some() {
             return Ok(());
@@ -178,7 +180,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// A schema's id is in a prefix or in a header. Decoding removes both.
+/// Whether the key still has a schema id, in a prefix or in a header. Decoding removes both.
 fn has_encoded_key(record: &Record) -> bool {
     let Some(key) = &record.key else { return false };
     key.starts_with(&[0])

@@ -1,8 +1,8 @@
 //! Upserts with position deletes.
 //!
 //! Changes are merged by key in memory. A commit adds the new rows, and deletes the rows that the
-//! index has for their keys. It holds only if no other writer has moved rows meanwhile; otherwise
-//! the index catches up, and the deletes are written again.
+//! index has for their keys. It succeeds only if no other writer has changed the table's files
+//! meanwhile; otherwise the index catches up, and the deletes are written again.
 //!
 //! A new delete file has all deleted positions of one data file, and replaces the earlier ones.
 
@@ -31,7 +31,7 @@ use unchanged::Lookup;
 
 /// Changes of this size force a commit.
 const PENDING_BYTES_MAX: usize = 64 << 20;
-/// Of one commit, while other writers keep changing the table.
+/// How often one commit is attempted while other writers keep changing the table.
 const ATTEMPTS_MAX: usize = 10;
 
 /// The members of the row that a record writes or deletes.
@@ -41,7 +41,7 @@ pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
     Some(row)
 }
 
-/// Finds the prepared records that are bad whichever rows the table has.
+/// Finds the prepared records that would be rejected whatever rows the table has.
 pub(super) fn rehearse(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
     Changes::default().add(mapper, records, &|_| true)
 }

@@ -1,7 +1,8 @@
 //! Which rows a truncation deletes from a table that other pipelines write to as well.
 //!
-//! A row's column `_topic` tells whose it is, also after another engine has compacted it. Where two
-//! pipelines read one topic, or the row has no such column, the name of its file does.
+//! A row's column `_topic` tells which pipeline wrote it, also after another engine has compacted
+//! it. If two pipelines read one topic, or the row has no such column, the name of its file
+//! decides.
 
 use super::changes::State;
 use super::index::{Index, IndexedFile};
@@ -43,7 +44,8 @@ fn is_behind(neighbour: &Neighbour, own: &State, truncation: &Origin) -> bool {
 }
 
 impl<'a> Sharing<'a> {
-    /// `None` if all rows go.
+    /// Returns `None` if the truncation deletes all rows, because no other pipeline's rows need to
+    /// stay.
     pub(super) fn of(
         table: &'a Table,
         advances: &[Advance],
