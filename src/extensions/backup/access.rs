@@ -22,7 +22,8 @@ use std::fmt;
 
 /// The entry in a manifest's `requires`.
 pub(super) const EXTENSION: &str = "access";
-/// The entry for memberships. A restore that skipped them would drop each Deny for their groups.
+/// The entry in `requires` for memberships. If a restore skipped them, the Deny ACLs of their
+/// groups would match nobody.
 pub(super) const MEMBERSHIPS: &str = "memberships";
 
 /// The users, memberships, ACLs and quotas of a snapshot.
@@ -264,7 +265,7 @@ impl Session<'_> {
         let was_enforced = target.is_some_and(|target| target.is_enforced);
         let is_enforced = setting.unwrap_or(was_enforced);
         if is_enforced {
-            // A target without an authorizer has none.
+            // A target without an authorizer has no ACLs.
             let own = self.admin.acls(&Default::default()).await.unwrap_or_default();
             let gains = |group: &str| {
                 !was_enforced || saved.memberships.iter().any(|one| one.group == group)

@@ -25,7 +25,7 @@ use std::time::Instant;
 /// How often a backup lists the topics while new ones keep appearing.
 const CAPTURE_ATTEMPTS: u32 = 3;
 
-/// Not saved, because they name brokers or moves of the source.
+/// The throttle configs. They are not saved, because they name brokers or moves of the source.
 pub(super) const THROTTLE_KEYS: [&str; 3] = [
     names::FOLLOWER_REPLICATION_THROTTLED_REPLICAS,
     names::LEADER_REPLICATION_THROTTLED_REPLICAS,
@@ -58,7 +58,7 @@ impl From<Described> for TopicConfigs {
     }
 }
 
-/// A snapshot without number, id or records.
+/// Captures the metadata and offsets of a snapshot, which has no number, id or records yet.
 pub(super) async fn capture(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -78,8 +78,9 @@ pub(super) async fn capture(
     }
 }
 
-/// A redrive's batch that falls between its saved groups and the end offsets would be sent again
-/// after a restore.
+/// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A batch that a
+/// redrive sends between the reads of the groups and of the end offsets would be sent again after a
+/// restore.
 async fn between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -113,7 +114,7 @@ fn is_wanted(topic: &TopicInfo, filter: &TopicFilter) -> bool {
     !topic.internal && filter.includes(&topic.name)
 }
 
-/// Also returns whether the snapshot has every partition that exists afterwards.
+/// Captures a snapshot once. Also returns whether it has every partition that exists afterwards.
 async fn try_capture(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -154,9 +155,9 @@ async fn try_capture(
                 snapshot.groups = session.read_groups(&listed).await?;
             }
             Kind::Queues => snapshot.share_groups = session.read_share_groups(&listed).await?,
-            // Their ends are read below, after all positions.
+            // The end offsets are read below, after the positions of all groups.
             Kind::Topics => {}
-            // No offset depends on them, so `take` reads them after the snapshot's ends.
+            // No offset depends on these, so `take` reads them after the end offsets.
             Kind::Memberships | Kind::Rights | Kind::Quotas | Kind::Schemas => {}
         }
     }

@@ -30,7 +30,8 @@ enum Sink {
         disk: Arc<dyn Disk>,
         file: Arc<dyn DiskFile>,
     },
-    /// Sent whole, because the parts of an interrupted upload would stay, and be billed.
+    /// An object is buffered and sent whole, because the parts of an interrupted upload would stay,
+    /// and be billed.
     Object {
         bucket: Bucket,
         name: String,

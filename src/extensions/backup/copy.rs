@@ -47,6 +47,7 @@ pub(super) struct Copier<'a> {
     /// The durable state.
     partition: Partition,
     writer: Option<ChunkWriter>,
+    /// The next offset to fetch.
     position: Offset,
     tail: Option<Tail>,
     /// Records in the chunks and the writer.
@@ -178,12 +179,13 @@ impl<'a> Copier<'a> {
         }
     }
 
+    /// Whether the gaps so far cannot have held the tombstone or marker of a saved record.
     fn is_consistent(&self, horizon: Option<Offset>) -> bool {
         self.gaps.is_none_or(|gaps| gaps.are_harmless(self.topic.delete_retention_ms, horizon))
     }
 
-    /// Reads the log again up to the last gap. If the same replica still has every saved record, no
-    /// gap held a tombstone or marker of one.
+    /// Reads the log again up to the last gap, and returns whether the same replica still has every
+    /// saved record. If so, no gap held the tombstone or marker of a saved record.
     async fn is_still_in_source(&mut self) -> Result<bool, Error> {
         let Some(gaps) = self.gaps.filter(|gaps| gaps.origin == Origin::SameLeader) else {
             return Ok(false);
@@ -246,7 +248,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// False if the saved batches are certainly of no use any more.
+    /// Records a gap in the fetched offsets. Returns false if the saved batches are certain to be
+    /// unusable.
     fn note_gap(&mut self, batches: &Batches) -> bool {
         let gap = Gaps {
             first: self.position,
@@ -288,6 +291,7 @@ impl<'a> Copier<'a> {
         purlin_client_core::Error::Corrupt { topic, partition, offset, cause }
     }
 
+    /// The error for a partition that is compacted faster than it is copied.
     fn outrun(&self, how: &str, remedy: &str) -> Error {
         let name = &self.topic.name;
         let index = self.index;

@@ -53,10 +53,10 @@ impl Error {
     }
 }
 
-/// Names that an error lists.
+/// The most names that an error lists.
 const LISTED_MAX: usize = 5;
 
-/// `'a', 'b' and 3 more`.
+/// Formats names for a message, as in `'a', 'b' and 3 more`.
 pub(super) fn listed(names: &[&str]) -> String {
     let shown: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("'{name}'")).collect();
     match names.len() - shown.len() {

@@ -71,7 +71,8 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// No transaction committed while the end offsets were read.
     pub(super) atomic: bool,
-    /// The run read on where compaction had overtaken it. Release 1691147 did not.
+    /// Whether the run read beyond its end offsets where compaction had overtaken it. Release
+    /// 1691147 did not.
     #[serde(default)]
     pub(super) caught_up: bool,
     /// The run's `--topic` patterns. Empty if it saved every topic.
@@ -118,7 +119,7 @@ pub(super) struct Topic {
 pub(super) struct Partition {
     pub(super) start: Offset,
     pub(super) end: Offset,
-    /// The chunks hold everything below. Equals `end` in a complete snapshot.
+    /// The chunks hold every record below this offset. It equals `end` in a complete snapshot.
     pub(super) copied: Offset,
     /// Compaction before this time has removed no tombstone or marker that the chunks need.
     pub(super) read_ms: TimestampMs,
@@ -246,7 +247,7 @@ impl Snapshot {
         self.requires = used.map(|(name, _)| (*name).to_owned()).collect();
     }
 
-    /// Checks what a checksum cannot: that the writer made sense.
+    /// Checks what a checksum cannot: that the content is consistent.
     pub(super) fn check(&self, path: &Path) -> Result<(), Error> {
         self.access.parse().map_err(|cause| Error::corrupt(path, cause))?;
         let mut names = BTreeSet::new();

@@ -13,10 +13,11 @@ use purlin_base::types::Offset;
 pub(super) struct Gaps {
     /// Where the first fetch with a gap began.
     pub(super) first: Offset,
-    /// Where the last one began, and the records that were saved by then.
+    /// Where the last fetch with a gap began.
     pub(super) last: Offset,
+    /// The number of records that were saved before `last`.
     pub(super) records_before_last: u64,
-    /// From the partition's `read_ms` to the last gap.
+    /// The time from the partition's `read_ms` to the last gap.
     pub(super) age_ms: i64,
     pub(super) origin: Origin,
 }
@@ -39,12 +40,13 @@ impl Gaps {
         Self { first: self.first, origin, ..later }
     }
 
-    /// Whether no tombstone or marker of a saved record was in them. `horizon` is the partition's
+    /// Whether the gaps held no tombstone or marker of a saved record. `horizon` is the partition's
     /// compaction horizon after the last gap, if the cluster reports one.
     pub(super) fn are_harmless(&self, delete_retention_ms: i64, horizon: Option<Offset>) -> bool {
         let is_above_horizon = horizon.map(|horizon| horizon <= self.first);
         match self.origin {
-            // The horizon misses removals from before an upgrade, and the age those by a wrong clock.
+            // Both tests are needed: the horizon misses removals from before an upgrade, and the
+            // age misses those that a wrong clock has caused.
             Origin::EarlierCopy => {
                 self.age_ms < delete_retention_ms && is_above_horizon != Some(false)
             }

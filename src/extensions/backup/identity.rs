@@ -1,5 +1,6 @@
-//! Topics without ids, as Kafka has them with an inter-broker protocol before 2.8. A backup files
-//! each under a stand-in that is made from its name, so only its records show a re-creation.
+//! Identifies topics that have no id, as in Kafka with an inter-broker protocol before 2.8. A
+//! backup stores such a topic under an id that is made from its name, so only its records show
+//! whether it was recreated.
 
 use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Topic};
@@ -43,7 +44,7 @@ pub(super) async fn drop_unproven(
                 .filter(|offset| *offset < current.end);
             let found = match Source::new(session, topic, index).fetch(None, offset, 1).await {
                 Ok(Fetched::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
-                // The copy reports a failure that lasts.
+                // If the failure lasts, the copy reports it later.
                 _ => None,
             };
             if known.zip(found).is_none_or(|(known, found)| known.crc != found.crc) {

@@ -1,4 +1,5 @@
-//! What a cluster holds, for all that copy it: backups, catalogs, restores and mirrors.
+//! The kinds of state that a cluster holds, for the code that copies it: backups, catalogs,
+//! restores and mirrors.
 //!
 //! Each of them matches every [`Kind`] without a wildcard, so a new kind does not compile until all
 //! have decided about it. Which topic configs they keep is a property in `settings`.

@@ -1,4 +1,4 @@
-//! Carries over which configs of the cluster no user has chosen.
+//! Preserves across a restore which cluster configs an upgrade has stored, and no user has chosen.
 //!
 //! Such a config yields to a node's own setting, outlasts an AlterConfigs that omits it, and is a
 //! default to mirrors. A snapshot lists them apart from its configs, because an older release would
@@ -15,7 +15,8 @@ pub(super) fn listed(configs: &Described) -> Vec<String> {
     KEPT_SETTINGS.get(&Only(Some(&configs.own)))
 }
 
-/// Makes the change of the cluster's configs list those that no user of the source had set.
+/// Extends the change of the cluster's configs, so that the target lists as kept those that no user
+/// of the source had set.
 pub(super) async fn plan(
     session: &Session<'_>,
     snapshot: &Snapshot,
@@ -27,7 +28,8 @@ pub(super) async fn plan(
     Ok(())
 }
 
-/// The list replaces the target's, so it repeats the keys of that one which the change leaves alone.
+/// Adds the list of kept configs to `change`. It replaces the target's `list`, so it repeats the
+/// keys of that list which the change leaves alone.
 fn add_list(change: &mut Change, snapshot: &Snapshot, mut list: Vec<String>) {
     let saved = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
     let was_chosen = |key: &String| {

@@ -12,10 +12,12 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
 
+/// How Confluent's HTTP routes turn a key into the bytes that choose its partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum KeyBytes {
-    /// As they were sent. A snapshot without the value is from a cluster that had no other.
+    /// Keys are stored as they were sent. A snapshot without the value is from a cluster that had
+    /// no other mode.
     #[default]
     Native,
     Confluent,
@@ -32,7 +34,7 @@ impl KeyBytes {
         Self::of(value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// Those of the cluster whose broker has these configs.
+    /// The mode of the cluster whose broker has these configs.
     pub(super) fn in_force(configs: &Described) -> Self {
         let values = &configs.effective;
         match values.get(SETTING) {
@@ -52,7 +54,8 @@ pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, E
         else {
             return Ok(Default::default());
         };
-        // Every release with these routes has the second.
+        // Every release with these routes has `HTTP_IDEMPOTENCY_MS`, so an empty response means
+        // that the routes are missing or the configs are hidden.
         let keys = [SETTING, HTTP_IDEMPOTENCY_MS.name, KEPT_SETTINGS.name];
         let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
         described(Resource::Cluster, session.call(node, &request).await?)

@@ -16,7 +16,8 @@ fn is_chosen(configs: &Described) -> bool {
     configs.own.contains_key(SETTING) && !kept::listed(configs).iter().any(|name| name == SETTING)
 }
 
-/// The change that gives the target the source's bytes. A target with keys of its own keeps its bytes.
+/// The change that gives the target the source's setting. A target keeps its own value if it has
+/// other topics, or if a user has chosen that value.
 pub(super) async fn plan(
     session: &Session<'_>,
     snapshot: &Snapshot,
@@ -24,7 +25,8 @@ pub(super) async fn plan(
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
     let (wanted, was_set) = of_source(snapshot);
-    // An older command's backup of a new cluster lacks the value, so the cluster itself knows better.
+    // An older release's backup of a new cluster lacks the value, so a restore into the same
+    // cluster leaves the setting alone.
     if wanted == KeyBytes::Unknown || (!was_set && snapshot.cluster == target_cluster) {
         return Ok(None);
     }

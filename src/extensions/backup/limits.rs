@@ -15,9 +15,9 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// How long one attempt waits for the markers of a commit that preceded the backup.
 pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;
 
-/// How long it waits for running redrives, and how long between two looks.
+/// How long a backup waits for running redrives, and the pause between two checks of them.
 pub(crate) const REDRIVE_WAIT: std::time::Duration = std::time::Duration::from_secs(120);
 pub(crate) const REDRIVE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// Reads of a catalog or head that a live cluster keeps replacing.
+/// How often a tier's catalog or head is read while a live cluster keeps replacing it.
 pub(crate) const LIVE_READ_ATTEMPTS: u32 = 8;

@@ -50,7 +50,8 @@ impl Loader<'_> {
                 loaded.sent_bytes += self.push(&mut rewriter, &batches).await?;
                 self.session.meter.advance(batches.len() as u64, batches.len() as u64);
             }
-            // Nothing above waits while restored batches are skipped.
+            // The loop above never waits while it skips restored batches, so other tasks get a turn
+            // here.
             tokio::task::yield_now().await;
         }
         loaded.aborted_transactions = rewriter.finish(partition.end);
@@ -88,7 +89,8 @@ impl Loader<'_> {
         format!("restoring {}-{}", self.topic.name, self.index)
     }
 
-    /// Returns the size of the batches once they are committed.
+    /// Produces the batches, in several requests if one is too large. Returns their size once they
+    /// are committed.
     pub(super) async fn send(&self, batches: Vec<u8>) -> Result<u64, purlin_client_core::Error> {
         let bytes = batches.len();
         let mut parts = vec![Bytes::from(batches)];

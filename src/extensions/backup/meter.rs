@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-/// Warnings that one command reports.
+/// The most warnings that one command reports.
 const WARNINGS_MAX: usize = 100;
 
 /// How far the current phase is.

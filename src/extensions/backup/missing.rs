@@ -10,7 +10,7 @@ pub(super) struct Missing {
     pub(super) topic: String,
     pub(super) partition: Option<i32>,
     pub(super) start: Option<Offset>,
-    /// Exclusive.
+    /// The offset after the last missing record.
     pub(super) end: Option<Offset>,
     pub(super) cause: String,
 }

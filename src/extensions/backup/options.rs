@@ -6,7 +6,7 @@ use purlin_base::types::TimestampMs;
 /// How to restore.
 #[derive(Debug)]
 pub struct RestoreOptions {
-    /// `None` selects the newest.
+    /// The number of the snapshot to restore. `None` selects the newest.
     pub snapshot: Option<u32>,
     /// For a tier: copy the records that its topics had at this time.
     pub at: Option<TimestampMs>,
@@ -16,9 +16,10 @@ pub struct RestoreOptions {
     pub allow_expired: bool,
     /// For a tier: which records from after its restore point to take.
     pub later: Later,
-    /// `None` keeps each topic's, up to the number of brokers.
+    /// The replication factor of all topics. `None` keeps each topic's, up to the number of
+    /// brokers.
     pub replication_factor: Option<i16>,
-    /// Set on every topic, over the saved configs.
+    /// Configs that are set on every topic, over the saved ones.
     pub topic_configs: Vec<(String, String)>,
     /// The topics to restore.
     pub topics: TopicFilter,
@@ -34,11 +35,11 @@ pub struct RestoreOptions {
     pub dry_run: bool,
 }
 
-/// The records that were uploaded after a tier's restore point.
+/// Which of the records that were uploaded after a tier's restore point are restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Later {
     None,
-    /// Those of partitions without a later transaction.
+    /// The later records of the partitions that have no later transaction.
     Plain,
     All,
 }

@@ -19,8 +19,8 @@ use purlin_settings::topic::{self, REMOTE_STORAGE_ENABLE};
 use purlin_settings::{Key, Only};
 use std::collections::BTreeMap;
 
-/// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
-/// and an acknowledged batch is on disk.
+/// The configs that are in force while a topic is loaded. Nothing expires or is compacted, the log
+/// start can be set, and an acknowledged batch is on disk.
 const LOADING_CONFIGS: [(&str, &str); 4] = [
     (topic::CLEANUP_POLICY.name, "delete"),
     (topic::RETENTION_BYTES.name, "-1"),
@@ -28,17 +28,19 @@ const LOADING_CONFIGS: [(&str, &str); 4] = [
     (topic::WRITE_CACHING.name, "false"),
 ];
 
-/// Without uploads, the local retention must follow the suspended total one.
+/// Further configs for loading a tiered topic whose uploads are disabled: its local retention must
+/// follow the total retention, which is suspended.
 const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
     [(topic::LOCAL_RETENTION_BYTES.name, "-2"), (topic::LOCAL_RETENTION_MS.name, "-2")];
 
-/// A restore that fails may need its topics deleted, and then needs the source's objects again.
+/// Keeps the source's objects while a topic is loaded. A failed restore may need its topics
+/// deleted, and then needs those objects again.
 const LOADING_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
 
 /// The next step for a target without an object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
 
-/// Begins the marker of a topic that is copied from a tier.
+/// The prefix of the marker of a topic that is copied from a tier.
 pub(super) const COPY_MARKER: &str = "copy:";
 
 /// The target's brokers.
@@ -67,7 +69,7 @@ pub(super) struct Job<'a> {
 #[derive(Debug, Default)]
 pub(super) struct TargetTopics<'a> {
     pub(super) missing: Vec<&'a Topic>,
-    /// Marked by this restore, with their ids in the target.
+    /// The topics that this restore has marked, with their ids in the target.
     pub(super) loading: Vec<(&'a Topic, TopicId)>,
 }
 
@@ -90,7 +92,9 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
     flag.get(&Only(Some(configs)))
 }
 
-/// A topic's `purlin.restore`. In a live tier, a name may mean another topic by the next run.
+/// A topic's *marker*: the value of `purlin.restore`, which says which restore is loading it. An
+/// attached topic's marker has its id, because in a live tier a name may mean another topic by the
+/// next run.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
     let edition = topic.edition.map(|edition| format!(":{edition:08x}")).unwrap_or_default();
     match marker.starts_with(ATTACH_MARKER) {
@@ -197,7 +201,8 @@ impl<'a> Job<'a> {
         Ok(Plan { target_topics, target_cluster: target.id, brokers, configs, access, warnings })
     }
 
-    /// Sorts the snapshot's topics, and refuses those that this restore did not create.
+    /// Classifies the snapshot's topics by their state in the target, and refuses existing ones
+    /// that this restore did not create.
     pub(super) async fn target_topics(&self) -> Result<TargetTopics<'a>, Error> {
         let session = self.session;
         let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
@@ -275,7 +280,8 @@ impl<'a> Job<'a> {
         }))
     }
 
-    /// Offsets can be set only for a group of the same kind, without members.
+    /// Refuses a saved group that has members in the target, or is of another kind there, because
+    /// its offsets could not be set.
     async fn check_groups(&self) -> Result<(), Error> {
         let shared = self.snapshot.share_groups.iter().map(|group| (&group.name, true));
         let saved: BTreeMap<&String, bool> = self

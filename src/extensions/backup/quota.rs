@@ -24,10 +24,12 @@ pub const THROTTLED_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub struct Quota(Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<Turn>>>>);
 
-/// Fetches take turns at such a broker. Queued on a muted connection, they would time out.
+/// The state of one broker that throttles. Fetches lock it to take turns, because they would time
+/// out if they were queued on a muted connection.
 #[derive(Debug, Default)]
 struct Turn {
-    /// Responses in a row without records, and the delays that they named.
+    /// The number of responses in a row without records. `delayed` is the sum of the delays that
+    /// they named.
     refusals: u32,
     delayed: Duration,
 }
@@ -56,7 +58,7 @@ impl Quota {
         let halvings = turn.as_ref().map_or(0, |turn| turn.refusals.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
         let (row, delay) = match send(bulk, node, &request, &what).await {
-            // It may have timed out behind the first throttled request.
+            // The request may have timed out behind the first throttled one.
             Err(error)
                 if error.is_retriable() && turn.is_none() && self.0.lock().contains_key(&node) =>
             {
@@ -103,7 +105,8 @@ async fn send(
     Ok((response.responses.into_iter().flat_map(|topic| topic.partitions).next(), delay))
 }
 
-/// Kafka leaves a throttled partition out of its response, but Purlin only its records.
+/// Whether a quota has withheld the records of `row`. Kafka leaves a throttled partition out of its
+/// response, but Purlin leaves out only its records.
 fn is_withheld(request: &FetchRequest, row: &PartitionData) -> bool {
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     request.min_bytes > 0

@@ -1,7 +1,8 @@
 //! The files of a backup in a bucket.
 //!
-//! A run can lose its lease while it is paused. It therefore looks at what it will replace or
-//! remove first, and checks the lease afterwards: what it saw then belongs to no later run.
+//! A run can lose its lease while it is paused. It therefore first looks at what it will replace or
+//! remove, and then checks the lease. If it still holds the lease, what it saw cannot belong to a
+//! later run.
 
 use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, is_chunk, is_manifest};

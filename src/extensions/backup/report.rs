@@ -27,7 +27,7 @@ pub struct RestoreReport {
     pub shortfall: Option<Error>,
 }
 
-/// The source's offsets `start..end` that a partition has got.
+/// The source's offsets `start..end` that were restored to a partition.
 #[derive(Debug, Serialize)]
 pub struct RestoredOffsets {
     pub topic: String,
@@ -36,7 +36,7 @@ pub struct RestoredOffsets {
     pub end: Offset,
 }
 
-/// By group and topic, the partitions in which a point has no position.
+/// By group and topic, the partitions in which a restore point has no offset for the group.
 pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// The part of a restore's report that only a tier has.
@@ -53,9 +53,9 @@ pub struct TierReport {
     pub(super) missing: Vec<Missing>,
     /// Groups that begin at a log start, because the point has no position for them.
     pub(super) replaying_groups: Replaying,
-    /// Offsets that were uploaded after it, and are not restored.
+    /// The number of offsets that were uploaded after the restore point, and are not restored.
     pub(super) left_out_offsets: i64,
-    /// Of snapshots, and of other records that do not stay in the bucket.
+    /// The size of the records that are copied and not attached, such as those of snapshots.
     pub copied_bytes: u64,
     /// The earliest and the latest of the partitions' last writes.
     pub(super) oldest_head_ms: Option<TimestampMs>,

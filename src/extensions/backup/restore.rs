@@ -1,4 +1,6 @@
 //! A restore run: check everything, create marked topics, load them, commit offsets, release them.
+//! A *marked* topic has the config `purlin.restore`. Releasing it removes that, and opens it to
+//! producers.
 //!
 //! The target holds all state of a run: the markers say which topics belong to it, and the log ends
 //! say how far it is. Every step can be repeated.
@@ -93,7 +95,7 @@ pub(super) fn apply_options(
     }
     if options.without_access {
         snapshot.access = Default::default();
-        // It would change what the target's own ACLs allow.
+        // This config would change what the target's own ACLs allow.
         for saved in &mut snapshot.configs {
             saved.values.remove(ACL_GROUPS_ENABLE.name);
         }
@@ -190,7 +192,7 @@ impl<'a> Job<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
-        // A key's id depends on its topic's name.
+        // The id of an idempotency key depends on its topic's name.
         let keeps_keys = self.options.rename.is_none();
 
         let summary = self.snapshot.summary();
@@ -243,7 +245,8 @@ impl<'a> Job<'a> {
         Ok(session.retrying(Some(&[]), target_topics).await??.loading)
     }
 
-    /// Topics that are released already may have newer offsets, and are left alone.
+    /// Commits the saved offsets in `topics`. Topics that are released already may have newer
+    /// offsets, and are left alone.
     async fn commit_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
         let count = self.snapshot.groups.len() + self.snapshot.share_groups.len();

@@ -20,8 +20,8 @@ use purlin_client_core::bulk::{Configs, Resource};
 use purlin_settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
 use std::ops::Range;
 
-/// The source's defaults of the topic configs by which records can be lost, under the topics' names
-/// for them. Those of its nodes' own settings are saved with each topic instead.
+/// The source's defaults for the topic configs that can make a topic lose records, by the names of
+/// those topic configs. Defaults from the nodes' own settings are saved with each topic instead.
 pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     let cluster = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
     let value = |(config, default): (&str, Option<&str>)| {
@@ -52,15 +52,16 @@ fn needed_defaults(own: &Configs, source: &Configs, target: &Configs) -> Configs
 }
 
 impl Topic {
-    /// Its pauses with one more, which covers the saved records.
+    /// The topic's pauses of retention, with a new one for `time` that covers the saved records.
     fn pauses_with(&self, time: Range<TimestampMs>) -> Pauses {
         let mut pauses = Pauses::of(&self.configs);
         pauses.push(time, self.partitions.iter().map(|partition| partition.end).collect());
         pauses
     }
 
-    /// Makes a pause of the time that a mirror's copy has been without its source. The usual lag of a
-    /// copy is none, so that earlier releases can still restore the backup of a healthy standby.
+    /// Pauses retention for the time that a mirror's copy has been without its source. The usual
+    /// lag of a copy adds no pause, so that earlier releases can still restore the backup of a
+    /// healthy standby.
     pub(super) fn note_outage(&mut self, time: Range<TimestampMs>) {
         let retention = RetentionTime::of(self.retention_ms, true);
         if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
@@ -76,6 +77,7 @@ impl Job<'_> {
         topic.pauses_with(self.snapshot.taken_ms..now)
     }
 
+    /// Whether the target can store pauses of retention.
     async fn keeps_pauses(&self) -> Result<bool, Error> {
         let version = async || self.session.admin.metadata_version().await;
         Ok(self.session.retrying(Some(&[]), version).await?.supports(Feature::RestoredRetention))

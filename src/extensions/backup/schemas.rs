@@ -28,7 +28,8 @@ fn explain(error: schemas::Error) -> Error {
 }
 
 impl Session<'_> {
-    /// Runs after the records are copied, so that it has every schema that they name.
+    /// Exports the registry. It runs after the records are copied, so that the export has every
+    /// schema that they name.
     pub(super) async fn read_schemas(&self) -> Result<Vec<Value>, Error> {
         let registry = Registry::through(&self.cluster);
         let mut entries = Vec::new();

@@ -15,9 +15,9 @@ pub struct Session<'a> {
     bulk: Bulk,
     pub(super) meter: &'a Meter<'a>,
     pub(super) quota: Quota,
-    /// Bytes per second.
+    /// The rate limit, in bytes per second.
     rate: Option<u64>,
-    /// When the bytes so far are within the rate.
+    /// The time at which the bytes so far are within the rate limit.
     throttled_until: Cell<Instant>,
 }
 

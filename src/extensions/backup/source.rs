@@ -86,7 +86,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// `None` if the topic was deleted.
+    /// Reads the partition's high watermark and compaction horizon. `None` if the topic was
+    /// deleted.
     pub(super) async fn latest(&mut self) -> Result<Option<Latest>, Error> {
         let session = self.session;
         let name = self.topic.name.as_str();
@@ -108,7 +109,8 @@ impl<'a> Source<'a> {
         Ok((!self.is_deleted()?).then_some(Latest { high_watermark: row.offset, horizon }))
     }
 
-    /// Fails while the topic is missing from too few metadata responses to be sure.
+    /// Whether the topic was deleted. Fails, so that the caller retries, until the topic is missing
+    /// from `TOPIC_MISSES` metadata responses in a row.
     fn is_deleted(&mut self) -> Result<bool, Error> {
         let current = self.session.cluster.topic(&self.topic.name);
         let exists =
@@ -148,6 +150,7 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Whether the leader's log still has the saved batches up to `tail`.
     async fn continues(&self, node: NodeId, epoch: LeaderEpoch, tail: Tail) -> Result<bool, Error> {
         let partition = OffsetForLeaderPartition {
             partition: PartitionIndex(self.index),
@@ -191,7 +194,8 @@ impl<'a> Source<'a> {
                 .map(|start| Some(Fetched::OutOfRange(start)));
         }
         check(row.error_code, None, || self.what())?;
-        // No records is no gap: a new leader's high watermark may lag, or a download goes on.
+        // An empty response is not a gap: a new leader's high watermark may lag, or the broker may
+        // still be downloading the records.
         let high_watermark = row.high_watermark;
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches

@@ -35,7 +35,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Fails for a bucket without credentials. Touches no file.
+    /// The backup at `location`. It touches no file, but fails for a bucket without credentials.
     pub fn at(location: &Location, options: ConnectOptions) -> Result<Self, Error> {
         let url = match location {
             Location::Directory(root) => return Ok(Self::on_disk(Arc::new(RealDisk), root)),
@@ -91,7 +91,7 @@ impl Store {
         }
     }
 
-    /// Releases the lock. That of a bucket would otherwise have to run out.
+    /// Releases the lock. A bucket's lease would otherwise have to expire.
     pub async fn close(self) {
         if let Files::Remote(remote) = self.files {
             remote.unlock().await;

@@ -44,7 +44,8 @@ fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
     is_own.then_some(rest)
 }
 
-/// The schemas of these versions, with all that they refer to. An entry follows what it needs.
+/// The entries that the versions in `own` need: their schemas, and all that those refer to. Each
+/// entry comes after those that it needs.
 fn needed_by(own: &[Value], all: &[Value]) -> Vec<Value> {
     let name = |version: &Value| (version["subject"].to_string(), version["version"].as_i64());
     let mut ids: BTreeSet<_> =

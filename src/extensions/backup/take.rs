@@ -55,7 +55,7 @@ pub struct BackupReport {
 struct Pending<'a> {
     store: &'a Store,
     snapshot: RefCell<Snapshot>,
-    /// `None` while a checkpoint is being written.
+    /// When the next checkpoint is due. It is `None` while one is being written.
     checkpoint_due: Cell<Option<Instant>>,
 }
 
@@ -181,7 +181,8 @@ async fn backup_unboxed(
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
     }
-    // A doubtful snapshot is better than none, but must not replace sound ones.
+    // A snapshot that may have partial transactions is better than none, but must not replace sound
+    // ones.
     let is_accepted = snapshot.atomic || !has_markers || options.allow_partial_transactions;
     store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
     if !is_accepted {

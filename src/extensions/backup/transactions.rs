@@ -22,7 +22,7 @@ const ATOMIC_CAPTURE_MS: u64 = 5_000;
 
 pub(super) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Between two attempts.
+/// The pause between two attempts to read the end offsets.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The latest transaction of a transactional id. Any commit changes it.
@@ -41,7 +41,7 @@ impl Status {
 
 type Statuses = BTreeMap<String, Status>;
 
-/// The transactional ids of redrives, which change before each batch.
+/// The statuses of the transactional ids of redrives. Such a status changes before each batch.
 pub(super) struct Redrives(Statuses);
 
 impl Redrives {
@@ -73,7 +73,8 @@ pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
 
 impl Session<'_> {
     /// Repeats `read` until no commit overlaps it, for a limited time. Returns the last result, and
-    /// whether that succeeded. Either way, it follows all markers of earlier commits.
+    /// whether no commit overlapped it. Either way, that result includes all markers of earlier
+    /// commits.
     pub(super) async fn between_commits<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,
@@ -119,7 +120,7 @@ impl Session<'_> {
     async fn statuses_at(&self, node: NodeId) -> Result<Statuses, Error> {
         let what = || format!("listing the transactions of broker {node}");
         let listed = match self.call(node, &ListTransactionsRequest::default()).await {
-            // A release without transactions.
+            // The broker's release does not support transactions.
             Err(Error::Unsupported { .. }) => return Ok(Statuses::new()),
             listed => listed?,
         };

@@ -1,4 +1,5 @@
-//! What `--at` lacks although no offset shows it: whole topics, and the last records of deleted ones.
+//! Finds what a restore with `--at` lacks although no offset shows it: whole topics, and the last
+//! records of deleted topics.
 
 use super::catalog::{Catalog, CatalogReceipt};
 use super::undo::Undo;
@@ -83,7 +84,7 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
     missing
 }
 
-/// For a topic that was created by the time.
+/// Reports a deleted topic that was created by the requested time, if the bucket lacks it.
 fn deleted_topic(undo: &Undo<'_>, receipt: &CatalogReceipt) -> Option<Missing> {
     let name = &receipt.name;
     let is_meant = undo.at <= receipt.deleted_ms || receipt.failure.is_some();

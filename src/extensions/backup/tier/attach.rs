@@ -1,6 +1,7 @@
-//! Attaching one partition: empty batches up to the attached end, the records that are copied, the
-//! missing transaction markers, and then the request that puts the source's records in place of the
-//! empty batches. Some of those carry the idempotency keys that have not expired.
+//! Attaching a partition makes the target serve its records from the source's objects. A restore
+//! sends empty batches up to the attached end, then the records that are copied and the missing
+//! transaction markers. A last request puts the source's records in place of the empty batches,
+//! some of which carry the idempotency keys that have not expired.
 
 use super::contents::{Contents, Key};
 use super::extent::Extent;
@@ -26,7 +27,7 @@ use std::ops::Range;
 /// The partitions to attach.
 pub(super) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
-    /// By an earlier run.
+    /// The partitions that an earlier run has attached.
     pub(super) attached: BTreeSet<Key>,
 }
 
@@ -55,7 +56,7 @@ impl Origin for Attachments<'_> {
 }
 
 impl Attachments<'_> {
-    /// `restored` is the end of the target's log.
+    /// Attaches one partition. `restored` is the end of the target's log.
     async fn load(&self, loader: &Loader<'_>, restored: Offset) -> Result<Loaded, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
         let key = (loader.topic.id, PartitionIndex(loader.index));
@@ -140,7 +141,8 @@ impl Attachments<'_> {
         Ok(sent_bytes)
     }
 
-    /// The retry of a lost record has to be stored, so its key is not needed.
+    /// Treats a lost object as empty. The retry of a lost record has to be stored, so its
+    /// idempotency key is not needed.
     fn unless_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
         result.or_else(
             |error| if error.is_loss() { Ok(T::default()) } else { Err(self.failed(error)) },
@@ -151,8 +153,8 @@ impl Attachments<'_> {
         Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
     }
 
-    /// Returns the bytes that it has sent. If the target ends with a `marker`, that must be the
-    /// source's, and not one with which an earlier run ended its copy.
+    /// Copies the extent's blocks, and returns the bytes sent. If the target's log ends with a
+    /// `marker`, that must be the source's, and not one with which an earlier run ended its copy.
     async fn copy(
         &self,
         loader: &Loader<'_>,
@@ -181,7 +183,8 @@ impl Attachments<'_> {
                 sent_bytes += loader.push(rewriter, batches).await?;
                 next = end;
             }
-            // Otherwise a later marker would decide the transactions whose markers are missing.
+            // Transactions are ended before a gap, or a later marker would decide those whose
+            // markers are missing.
             let end = blocks.entries.last().map(|block| block.end);
             if let Some(gap) = extent.gaps.iter().find(|gap| Some(gap.start) == end)
                 && gap.end.since(gap.start)
@@ -196,7 +199,8 @@ impl Attachments<'_> {
     }
 }
 
-/// The setting of the partition's leader in the target, or the default if the user may not read it.
+/// How long the partition's leader in the target keeps idempotency keys, or the default if the user
+/// may not read that setting.
 async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
     let session = loader.session;
     let topic = &loader.topic.name;
@@ -229,7 +233,8 @@ async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHe
     })
 }
 
-/// Markers that an earlier run wrote for a lower end could end the wrong transactions.
+/// Fails unless the target's markers begin exactly at `end`. Markers that an earlier run wrote for
+/// a lower end could end the wrong transactions.
 async fn check_markers_begin_at(loader: &Loader<'_>, end: Offset) -> Result<(), Error> {
     let last = batch_before(loader, end).await?;
     let fits = last.is_some_and(|header| !header.is_control() && header.next_offset() == end);

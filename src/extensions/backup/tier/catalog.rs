@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Commands that one finding lists.
+/// The most commands that one finding lists.
 const ADVICE_MAX: usize = 5;
 
 /// A cluster without its records. Topic ids are spelled as in the bucket's names.
@@ -33,7 +33,7 @@ pub struct Catalog {
     pub taken_ms: TimestampMs,
     /// Since when some offsets or the schemas are only the last known ones.
     pub partial_since_ms: Option<TimestampMs>,
-    /// By id.
+    /// The topics, by id.
     pub topics: BTreeMap<String, CatalogTopic>,
     /// Deleted topics whose heads may still exist.
     pub deleted: BTreeSet<String>,
@@ -47,16 +47,17 @@ pub struct Catalog {
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
     pub(super) access: Access,
-    /// Old catalogs lack it.
+    /// The latest restore point. Old catalogs have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<Point>,
-    /// Why later points have failed, for long or while a node stopped.
+    /// Why later restore points have failed, if they have done so for a long time or while a node
+    /// was stopping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_failure: Option<String>,
-    /// Oldest first.
+    /// The snapshots that no restore point continues, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<Former>,
-    /// Old catalogs lack this field and the next.
+    /// The replaced restore points. Old catalogs lack this field and the next.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
     /// By id, the deleted topics that are within their grace period.
@@ -64,7 +65,7 @@ pub struct Catalog {
     pub receipts: BTreeMap<String, CatalogReceipt>,
 }
 
-/// How a topic ended.
+/// The record of a topic's deletion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CatalogReceipt {
     pub name: String,
@@ -95,12 +96,12 @@ pub(super) struct Former {
     pub(super) since_ms: TimestampMs,
     pub(super) id: String,
     pub(super) topic: PointTopic,
-    /// The logs have lost records that it has.
+    /// Whether the snapshot has records that the logs have lost.
     pub(super) is_last_copy: bool,
 }
 
 impl Former {
-    /// `url` ends with the cluster's id.
+    /// The command that loads this snapshot, as advice. `url` ends with the cluster's id.
     pub(super) fn advice(&self, url: &str) -> String {
         let name = &self.topic.name;
         let at = self.since_ms.0 - 1;
@@ -111,7 +112,7 @@ impl Former {
     }
 }
 
-/// It has no offsets, so that an upload does not change the catalog.
+/// A topic in the catalog. It has no offsets, so that an upload does not change the catalog.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CatalogTopic {
     pub facts: TopicFacts,
@@ -152,7 +153,7 @@ impl Catalog {
         let ids_before = previous.topic_ids();
         let names: BTreeMap<TopicId, &str> =
             ids.iter().map(|(name, id)| (*id, *name)).collect_tree();
-        // An offset in a deleted topic must not apply to its namesake.
+        // An offset in a deleted topic must not apply to a new topic of the same name.
         let survives = |topic: &str| ids.get(topic) == ids_before.get(topic);
 
         let mut groups: Vec<Group> =
@@ -201,7 +202,7 @@ impl Catalog {
         self.share_groups = shares;
     }
 
-    /// Compares it with `stored`. It is unchanged afterwards.
+    /// Compares this catalog with `stored`. It swaps fields to do so, but is unchanged afterwards.
     pub fn difference(&mut self, stored: &Self) -> Difference {
         if self == stored {
             return Difference::None;
@@ -243,8 +244,9 @@ impl Catalog {
         });
     }
 
-    /// Keeps the last snapshots of a topic that has lost records, or whose configs have changed, perhaps
-    /// to a wrong retention; and of all topics unless the point `continues` their history.
+    /// Replaces the restore point. A topic's last snapshots move to `former` if it has lost
+    /// records, or if its configs have changed, perhaps to a wrong retention. Those of all topics
+    /// do unless the new point `continues` their history.
     pub fn set_point(&mut self, point: Point, continues: bool) {
         let before = self.point.take().into_iter().flat_map(|point| point.topics);
         for (id, topic) in before.filter(|entry| entry.1.facts.is_some()) {
@@ -286,7 +288,7 @@ impl Catalog {
             .collect_tree()
     }
 
-    /// A version without parts. Fails if no reader would accept the size.
+    /// Encodes the catalog as one object, without parts. Fails if no reader would accept the size.
     pub fn encode(&self) -> io::Result<bytes::Bytes> {
         #[derive(Serialize)]
         struct Stored<'a> {

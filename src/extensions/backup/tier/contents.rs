@@ -1,5 +1,6 @@
-//! Merging a cluster's catalog with its heads, which are written independently. A head counts unless
-//! the catalog says that it is void, so records never depend on the catalog being current.
+//! Merges a cluster's catalog with its heads, which are written independently. A head is used
+//! unless the catalog says that its topic was deleted or its tiering turned off. So records never
+//! depend on the catalog being current.
 
 use super::Tier;
 use super::catalog::Catalog;
@@ -51,24 +52,25 @@ pub(super) struct Contents<'a> {
     pub(super) catalog: Option<Catalog>,
     pub(super) partitions: BTreeMap<Key, Uploaded>,
     pub(super) extents: BTreeMap<Key, Extent>,
-    /// Of the catalog or any head.
+    /// The time of the last write to the catalog or to any head.
     pub(super) last_write: TimestampMs,
     pub(super) topics: BTreeMap<TopicId, TopicFacts>,
     /// The time of the restore point that the extents are based on.
     pub(super) point_ms: Option<TimestampMs>,
-    /// Of the records that `--at` asks for.
+    /// The records that `--at` asks for, and that the bucket lacks.
     pub(super) missing: Vec<Missing>,
     /// For each partition whose objects are not all there, its topic and a description.
     pub(super) lost_objects: Vec<(TopicId, String)>,
 }
 
+/// Whether the catalog says that the head's topic was deleted, or its tiering turned off.
 fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
     let id = topic.to_string();
     let retired = catalog.topics.get(&id).and_then(|topic| topic.retired.get(&index.0));
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
-/// With the partitions of `other`, if it has more.
+/// `facts` with the partition count of `other`, if that is higher.
 fn grown(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
     if other.partitions > facts.partitions {
         facts.partitions = other.partitions;
@@ -120,8 +122,8 @@ fn topics<'a>(
     all.into_iter().collect_tree()
 }
 
-/// Follows a live source to its newer heads, unless this one `is_fixed`. `None` if the source
-/// deletes the partition meanwhile.
+/// Reads the manifest of `head`. If a live source has replaced it, the newer head is used, unless
+/// `is_fixed`. `None` if the source deletes the partition meanwhile.
 pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
@@ -174,7 +176,7 @@ impl Uploaded {
             .blocks)
     }
 
-    /// What is wrong, unless all its objects exist.
+    /// Describes the problem, unless all objects of the partition exist.
     async fn check(&self, objects: Objects<'_>) -> Option<String> {
         let name = format!("{}-{}", self.head.topic.name, objects.index);
         match async { objects.lost(&self.blocks(objects).await?, &BTreeMap::new()).await }.await {
@@ -320,7 +322,7 @@ impl<'a> Contents<'a> {
         self.catalog.as_ref()?.point.as_ref()
     }
 
-    /// For the partitions of all topics that have a tier or snapshots.
+    /// Chooses what to restore of each partition of the topics that have a tier or snapshots.
     async fn choose_extents(
         &self,
         tier: &Tier,
@@ -425,7 +427,8 @@ impl<'a> Contents<'a> {
         Ok((snapshot, replaying))
     }
 
-    /// The catalog's offsets would skip records of a topic that was created again after it.
+    /// Drops the group offsets of topics that were recreated after the catalog was written, because
+    /// they would skip records of the new topic.
     fn drop_offsets_of_namesakes(&self, snapshot: &mut Snapshot) {
         let listed = self.catalog.iter().flat_map(|catalog| &catalog.topics);
         let is_kept = |id: &str| TopicId::parse(id).is_some_and(|id| self.topics.contains_key(&id));

@@ -8,6 +8,7 @@ use std::ops::{Range, RangeInclusive};
 /// How far a timestamp may lie outside the two points, through a producer's clock or retries.
 const SKEW_MS_MAX: i64 = 30_000;
 
+/// Scans batches in order, for the first one that was written after `at`.
 #[derive(Debug)]
 pub(super) struct Dating {
     at: TimestampMs,
@@ -21,18 +22,19 @@ pub(super) struct Dating {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
     Later(Offset),
-    /// Its timestamp is not the time of its write.
+    /// The batch's timestamp cannot be the time at which it was written.
     Undated(Offset),
 }
 
 impl Dating {
-    /// For the batches from `start` on, which were all written within `written`.
+    /// Starts a scan of the batches from `start` on, which were all written within `written`.
     pub(super) fn new(at: TimestampMs, start: Offset, written: Range<TimestampMs>) -> Self {
         let plausible = written.start.0 - SKEW_MS_MAX..=written.end.0 + SKEW_MS_MAX;
         Self { at, plausible, next: start, compacted: None, trusts_producers: false }
     }
 
-    /// Takes every batch from `start` on, to find those that were compacted.
+    /// Starts a scan that accepts every batch from `start` on, to find the offsets that were
+    /// compacted.
     pub(super) fn endless(start: Offset) -> Self {
         let at = TimestampMs(i64::MAX);
         let plausible = i64::MIN..=i64::MAX;

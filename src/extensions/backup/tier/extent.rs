@@ -1,7 +1,8 @@
 //! Chooses what a restore takes of each partition, from its tier and its part in the restore point.
 //!
-//! Transactions count only up to the point, where all partitions agree on them. Records without one
-//! contradict no point: groups go back to it, and at worst process them again.
+//! Transactions are restored only up to the point, where all partitions agree on them. Later
+//! records outside of transactions are safe to restore: groups go back to the point, and at worst
+//! process them again.
 
 use super::contents::{Key, Uploaded, uploaded};
 use crate::Later;
@@ -21,16 +22,16 @@ pub(super) struct Extent {
     pub(super) start: Offset,
     pub(super) attached: Offset,
     pub(super) end: Offset,
-    /// To attach in place of the newest head.
+    /// The manifest to attach in place of that of the newest head.
     pub(super) retired: Option<Pointer>,
-    /// The rest, in order. They may overlap.
+    /// The blocks from `attached` on, which are copied, in order. They may overlap.
     pub(super) copied: Vec<Blocks>,
     /// Decided transactions whose markers lie beyond the end. All others there are aborted.
     pub(super) markers: Vec<(Unfinished, TimestampMs)>,
     pub(super) departures: Vec<Departure>,
     /// Offsets between the copied blocks that the bucket lacks.
     pub(super) gaps: Vec<Range<Offset>>,
-    /// A copy of all later records, so a second run may find more.
+    /// Whether this is a copy of all later records, so that a second run may find more.
     pub(super) may_grow: bool,
 }
 
@@ -40,22 +41,22 @@ pub(super) struct Blocks {
     home: Home,
     index: PartitionIndex,
     pub(super) entries: Vec<Entry>,
-    /// As in [`Extent`], for a gap that follows.
+    /// The decided transactions whose markers are missing, for a gap that follows these blocks.
     pub(super) markers: Vec<(Unfinished, TimestampMs)>,
 }
 
-/// What an operator should know about a partition.
+/// How a restored partition differs from the restore point, which the operator is warned of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Departure {
-    /// So many uploaded offsets are not restored.
+    /// This many uploaded offsets are not restored.
     LeftOut(i64),
-    /// It has transactions from after the point.
+    /// The partition has transactions from after the point.
     Ahead,
-    /// The point has not saved it, or its uploads do not reach the point.
+    /// The point has not saved the partition, or its uploads do not reach the point.
     Unsaved,
     /// Records that a group had yet to process were deleted after the point.
     Deleted,
-    /// As `Deleted`, but they were within their grace period.
+    /// As `Deleted`, but the records were within their grace period, and are restored.
     Undeleted,
 }
 
@@ -113,7 +114,8 @@ impl Source<'_> {
             .await
     }
 
-    /// Fails if an object is missing: a table with a gap would be wrong, not just short.
+    /// The blocks of a snapshot within `offsets`. Fails if an object is missing, because a
+    /// compacted topic with a gap would be wrong, and not just short.
     pub(super) async fn of_snapshot(
         &self,
         snapshot: &Snapshot,
@@ -155,7 +157,7 @@ impl Source<'_> {
         lost.first().map(missing).map_or(Ok(blocks), Err)
     }
 
-    /// All that is uploaded.
+    /// The extent of everything that the partition has uploaded.
     pub(super) fn whole(&self) -> Extent {
         let Some(tier) = self.tier else { return Extent::default() };
         let end = tier.head.pointer.end;
@@ -171,7 +173,7 @@ impl Source<'_> {
         }
     }
 
-    /// A partition without a tier.
+    /// The extent of a partition that has a snapshot instead of a tier.
     pub(super) async fn snapshot(
         &self,
         Saved { cut, snapshot, .. }: Saved,
@@ -183,7 +185,8 @@ impl Source<'_> {
         Ok(extent)
     }
 
-    /// A tiered partition, in which some group needs the records from `unprocessed` on.
+    /// The extent of a tiered partition at a restore point. Some group needs its records from
+    /// `unprocessed` on.
     pub(super) async fn at_point(
         &self,
         saved: Option<Saved>,

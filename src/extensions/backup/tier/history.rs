@@ -8,10 +8,10 @@ use purlin_base::types::{ClusterId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// More than a day's points at the default interval.
+/// The most points that are kept, which is more than a day's at the default interval.
 const POINTS_MAX: usize = 512;
 
-/// Thinning leaves no gap longer than this fraction of its age.
+/// The gap that thinning leaves is no longer than its age divided by this number.
 const GAPS_PER_AGE: i64 = 12;
 
 /// Points expire in so many batches per grace period, because each batch writes the catalog.
@@ -25,6 +25,7 @@ pub struct History {
     since_ms: Option<TimestampMs>,
 }
 
+/// A restore point that was replaced, and is kept for the grace period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Kept {
     /// The id of the part that holds the point.
@@ -38,7 +39,8 @@ pub(super) struct Kept {
     pub(super) unstored: Option<Arc<Point>>,
 }
 
-/// What a point is the last to have, from the least to the most important.
+/// What ends with a restore point, because the next one lacks it. The variants go from the least to
+/// the most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Ending {
@@ -133,7 +135,8 @@ impl History {
         }
     }
 
-    /// `now` is `None` while this node's clock disagrees with the others.
+    /// Drops the points whose grace period is over. `now` is `None` while this node's clock
+    /// disagrees with the others.
     pub fn expire(&mut self, grace_ms: u64, now: Option<TimestampMs>) {
         let is_older = |point: &Kept, ms| {
             ms == 0 || now.is_some_and(|now| now.0 >= point.until_ms.0.saturating_add_unsigned(ms))

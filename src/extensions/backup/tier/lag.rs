@@ -1,5 +1,6 @@
-//! A topic that a restore point cannot save keeps its earlier cut, and so does all that transactions
-//! and groups tie to it (decision 082). Pure.
+//! Holds back what a restore point cannot save. Such a topic keeps its offsets of the earlier
+//! point, and so do all topics and groups that transactions and group offsets tie to it (decision
+//! 082). Pure.
 //!
 //! Invariant: a transaction that committed since the last point is in all its topics and groups,
 //! or in none.
@@ -12,11 +13,11 @@ use purlin_base::types::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What keeps its state of an earlier point.
+/// The topics and groups that keep their state of an earlier point.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lag {
     cause: String,
-    /// Names by id.
+    /// The names of the topics, by id.
     topics: BTreeMap<String, String>,
     groups: BTreeSet<String>,
     /// The transactions that are held back. The next point decides about them again.
@@ -26,11 +27,11 @@ pub struct Lag {
     unsaved: BTreeSet<String>,
 }
 
-/// What one transaction has committed to. It travels between nodes.
+/// The topics and offset shards that one transaction has committed to. It is sent between nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tie {
     pub topics: BTreeSet<String>,
-    /// Of `__consumer_offsets`. A transaction does not record its groups.
+    /// The partitions of `__consumer_offsets`, because a transaction does not record its groups.
     pub shards: BTreeSet<PartitionIndex>,
 }
 
@@ -73,7 +74,8 @@ impl Lag {
         format!("{}, which holds back the topics {topics}{and}{groups}", self.cause)
     }
 
-    /// Adds the topics and groups that cannot advance from `last` to `next` without those in it.
+    /// Adds the topics and groups that cannot advance from `last` to `next` without those that are
+    /// held back already.
     fn spread(
         &mut self,
         [last, next]: [&Point; 2],
@@ -112,7 +114,8 @@ impl Lag {
 }
 
 impl Point {
-    /// Gives what lags its state of `last`. `ties` are the transactions that committed since.
+    /// Sets the topics and groups that lag back to their state in `last`. `ties` are the
+    /// transactions that committed since.
     pub fn hold_back(
         &mut self,
         mut lag: Lag,

@@ -23,9 +23,9 @@ pub struct Listing {
 #[derive(Debug, Serialize)]
 pub struct ListedPoint {
     pub at_ms: TimestampMs,
-    /// The selected topics that it has saved.
+    /// The number of selected topics that the point has saved.
     pub topics: usize,
-    /// From the log start to the end, summed over their partitions.
+    /// The offsets from the log start to the end, summed over the partitions of those topics.
     pub offsets: i64,
 }
 
@@ -33,7 +33,7 @@ pub struct ListedPoint {
 pub struct DeletedTopic {
     pub name: String,
     id: String,
-    /// Gives its last state, even if its name was used again.
+    /// The `--at` that gives the topic's last state, even if its name was used again.
     pub at_ms: TimestampMs,
     pub partitions: i32,
     pub offsets: i64,

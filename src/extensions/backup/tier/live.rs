@@ -1,4 +1,5 @@
-//! An undo in the cluster that writes the bucket. That cluster knows what the bucket lacks.
+//! Supports a restore with `--at` into the running cluster that writes the bucket. That cluster's
+//! offsets show what the bucket lacks.
 
 use super::contents::Key;
 use crate::{Error, Session, TopicFilter};
@@ -13,9 +14,10 @@ use std::ops::Range;
 /// The selected topics of the running source.
 #[derive(Default)]
 pub(super) struct Live {
-    /// Without the internal topics.
+    /// The names of the topics by id, without the internal topics.
     pub(super) names: BTreeMap<TopicId, String>,
-    /// `None` for a partition without a leader.
+    /// Each partition's range from the log start to the high watermark, or `None` if it has no
+    /// leader.
     pub(super) offsets: BTreeMap<Key, Option<Range<Offset>>>,
 }
 

@@ -22,7 +22,7 @@ pub struct Tier {
     clusters: Vec<ClusterId>,
 }
 
-/// `None` for a path that no node could have as its URL.
+/// The `purlin.remote.url` of a location, or `None` for a path that no node could have as its URL.
 fn url_of(location: &Location) -> Option<String> {
     let path = match location {
         Location::Bucket(url) => return Some(url.to_string()),
@@ -97,8 +97,8 @@ impl Tier {
         })
     }
 
-    /// A backup at a tier's URL would hide the tier from a restore, and one under a cluster's id
-    /// could be swept.
+    /// Refuses a location in a tier for a backup. A backup at a tier's URL would hide the tier from
+    /// a restore, and one under a cluster's id could be swept.
     pub async fn refuse_backup(location: &Location, options: ConnectOptions) -> Result<(), Error> {
         let url = url_of(location).unwrap_or_default();
         let mut found = Self::at(location, options).await?;
@@ -110,7 +110,8 @@ impl Tier {
         Err(Error::refused(cause, "another prefix or directory for the backup"))
     }
 
-    /// Chooses at a location that holds a backup. `None` means the backup.
+    /// Chooses between the backup at `location` and a tier at the same location. `None` means the
+    /// backup.
     pub async fn beside_backup(
         location: &Location,
         options: ConnectOptions,

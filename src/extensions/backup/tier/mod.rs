@@ -1,7 +1,8 @@
 //! Restoring a cluster from the bucket of its tiered storage (docs/operating/TIERING.md).
 //!
-//! The source's catalog and heads are turned into a snapshot without chunks, which the usual restore
-//! job loads.
+//! The source's catalog and its *heads*, which say what each partition has uploaded, are turned
+//! into a snapshot without chunks. The usual restore job loads that. An *undo* is a restore with
+//! `--at`.
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
@@ -43,7 +44,7 @@ use purlin_base::types::PartitionIndex;
 use purlin_base::types::tier::ATTACH_MARKER;
 use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 
-/// Missing ranges that a refusal names.
+/// The most missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
 
 const AFTER_UNDO_REFUSAL: &str =
@@ -123,7 +124,7 @@ async fn restore_unboxed(
     Ok(RestoreReport { tier, shortfall, ..job.finish(&attachments, plan).await? })
 }
 
-/// The target's name in a bucket: its cluster id, unless it has left its original.
+/// The target's prefix in a bucket: the one that its nodes report, or else its cluster id.
 async fn own_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
     let cluster = session.admin.describe_cluster().await?;
     let Some(report) = session.admin.reports(&cluster.brokers).await.into_values().next() else {
@@ -154,7 +155,8 @@ fn check_missing(
     Err(Error::refused(format!("records are missing: {}", shown.join("; ")), next))
 }
 
-/// Without a catalog, nothing tells which topics and groups the source had.
+/// Refuses a bucket without a catalog, because nothing then tells which topics and groups the
+/// source had.
 fn check_catalog(contents: &Contents<'_>, options: &RestoreOptions) -> Result<(), Error> {
     let has_groups = !options.without_groups && options.rename.is_none();
     let needs_catalog = options.at.is_none() && (options.topics.is_all() || has_groups);

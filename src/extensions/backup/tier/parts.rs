@@ -18,16 +18,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// A smaller version stays whole, so that older releases read it. A day's points then write 75 MB.
+/// A catalog up to this size is stored as one object, so that older releases can read it. A day's
+/// restore points then write at most 75 MB.
 const WHOLE_BYTES_MAX: usize = 256 * 1024;
 
-/// A smaller field is not worth its requests.
+/// A field up to this size stays in the catalog, because a part would not be worth its requests.
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The fields that most versions leave unchanged.
 const STEADY_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
 
-/// All versions share a field's part, so an older version is no fallback for it.
+/// The names of a part's two copies. All versions share a field's part, so an older version is no
+/// fallback if it is lost.
 const COPIES: [&str; 2] = ["part", "spare"];
 
 type Fields = BTreeMap<String, Box<RawValue>>;

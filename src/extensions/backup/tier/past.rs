@@ -16,7 +16,8 @@ use purlin_remote::Store;
 use purlin_remote::heads::Retired;
 use std::collections::BTreeMap;
 
-/// Release 497593f dates a former snapshot by the end of the next point's uploads. This allows for them.
+/// The time that is allowed for a point's uploads. Release 497593f dates a former snapshot by the
+/// end of the next point's uploads.
 const UPLOAD_MS: i64 = 120_000;
 
 /// One topic in one restore point.
@@ -37,7 +38,8 @@ impl Stage {
     }
 }
 
-/// Every list is oldest first.
+/// The restore points of each topic, and the retired heads of each partition. Every list is oldest
+/// first.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     stages: BTreeMap<TopicId, Vec<Stage>>,
@@ -45,7 +47,8 @@ pub(super) struct Past {
 }
 
 impl Past {
-    /// The caller must read the heads first, so that this has every head that they have replaced.
+    /// Reads the restore points and retired heads. The caller must read the current heads first, so
+    /// that the result has every head that they have replaced.
     pub(super) async fn read(
         tier: &Tier,
         cluster: ClusterId,
@@ -139,7 +142,7 @@ impl Past {
         &all[all.iter().rposition(|stage| stage.precedes(at)).unwrap_or(0)..]
     }
 
-    /// The same for a partition's retired heads.
+    /// The partition's last head that was retired up to `at` if there is one, and all later ones.
     pub(super) fn retired_from(&self, key: Key, at: TimestampMs) -> &[Retired] {
         let all = self.retired.get(&key).map_or(&[][..], Vec::as_slice);
         &all[all.iter().take_while(|retired| retired.since <= at).count().saturating_sub(1)..]
@@ -164,7 +167,8 @@ impl Past {
     }
 }
 
-/// For a retired head, which a live cluster deletes when its grace period ends.
+/// Turns a lost object into `None`. A live cluster deletes a retired head when its grace period
+/// ends.
 pub(super) fn unless_lost<T>(
     read: Result<T, purlin_remote::Error>,
 ) -> Result<Option<T>, purlin_remote::Error> {

@@ -10,12 +10,13 @@ use purlin_remote::{Home, Objects};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Each offset comes from the first head or snapshot that is added with it.
+/// A range of offsets that is being assembled. Each offset comes from the first head or snapshot
+/// that is added and has it.
 pub(super) struct Patchwork<'a> {
     source: Source<'a>,
     meter: &'a Meter<'a>,
     offsets: Range<Offset>,
-    /// Disjoint, and in order.
+    /// The offsets that are still missing, as disjoint ranges in order.
     gaps: Vec<Range<Offset>>,
     pieces: Vec<Blocks>,
 }
@@ -33,7 +34,7 @@ impl<'a> Patchwork<'a> {
         self.gaps.iter().map(|gap| overlap(gap, offsets)).filter(|gap| !gap.is_empty()).collect()
     }
 
-    /// In the order of their offsets.
+    /// The blocks that were found, in the order of their offsets.
     pub(super) fn pieces(&self) -> &[Blocks] {
         &self.pieces
     }
@@ -47,7 +48,8 @@ impl<'a> Patchwork<'a> {
         self.pieces.insert(index, piece);
     }
 
-    /// A lost object leaves a gap, which another head or snapshot may fill.
+    /// Turns a lost object into a warning. It leaves a gap, which another head or snapshot may
+    /// fill.
     fn pass_loss(
         &self,
         result: Result<(), purlin_remote::Error>,

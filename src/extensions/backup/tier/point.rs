@@ -19,12 +19,12 @@ use std::ops::Range;
 pub struct Point {
     pub id: u64,
     pub taken_ms: TimestampMs,
-    /// As in `Moment`. Old points lack it, and the last two fields.
+    /// The `cut_ms` of the point's `Moment`. Old points lack it, and the last two fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_ms: Option<TimestampMs>,
     /// All topics of that moment, by id.
     pub(super) topics: BTreeMap<String, PointTopic>,
-    /// Only their positions in saved topics.
+    /// The consumer groups, with only their offsets in saved topics.
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
     /// Where the shards of `__transaction_state` ended.
@@ -34,7 +34,8 @@ pub struct Point {
     pub lag: Option<Lag>,
 }
 
-/// A cut has all that was written before `taken_ms`, and nothing from after `cut_ms`.
+/// When a point's offsets (its *cut*) were read. They cover all that was written before `taken_ms`,
+/// and nothing from after `cut_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Moment {
     pub(super) taken_ms: TimestampMs,
@@ -44,9 +45,9 @@ pub(super) struct Moment {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct PointTopic {
     pub(super) name: String,
-    /// For a topic that has snapshots, and so no heads to describe it.
+    /// The description of a topic that has snapshots, and so no heads to describe it.
     pub(super) facts: Option<TopicFacts>,
-    /// Empty if its records are not saved.
+    /// The saved state of each partition. It is empty if the topic's records are not saved.
     pub(super) partitions: Vec<Saved>,
     /// The earlier point whose cut a lagging topic keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,7 +55,7 @@ pub(super) struct PointTopic {
     /// A deletion has raised a partition's start between the cut and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) raised_ms: Option<TimestampMs>,
-    /// The cut of the latest point that has uploaded compacted records of it.
+    /// The `cut_ms` of the latest point whose upload of this topic had gaps from compaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) gaps_ms: Option<TimestampMs>,
 }
@@ -100,7 +101,7 @@ impl Point {
         point
     }
 
-    /// Takes their positions in saved topics.
+    /// Sets the groups, with only their positions in saved topics.
     pub(super) fn set_groups(&mut self, mut groups: Vec<Group>, mut share_groups: Vec<ShareGroup>) {
         let names = by_name(&self.topics);
         groups.retain_mut(|group| {
@@ -122,7 +123,7 @@ impl Point {
         self.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty())
     }
 
-    /// The part of it that `--at` reads.
+    /// A copy with only what `--at` reads.
     pub(super) fn only_saved_topics(&self) -> Self {
         let Self { id, taken_ms, cut_ms, .. } = *self;
         let topics =
@@ -186,7 +187,7 @@ impl Point {
         self.topics.keys().eq(other.topics.keys())
     }
 
-    /// Whether taking it after `other` would change nothing.
+    /// Whether taking this point after `other` would change nothing.
     pub fn repeats(&self, other: &Self) -> bool {
         let is_same = |(one, other): (&PointTopic, &PointTopic)| {
             one.facts == other.facts
@@ -202,8 +203,9 @@ impl Point {
             && self.topics.values().zip(other.topics.values()).all(is_same)
     }
 
-    /// Whether it should not wait for the interval: it is the first to save a topic that was restored
-    /// or that `last` has left out, or the configs of a topic with snapshots have changed.
+    /// Whether this point should be stored without waiting for the interval. That is so if it is
+    /// the first to save a topic that was restored, or that `last` has left out or held back, or if
+    /// the configs of a topic with snapshots have changed.
     pub fn is_urgent(&self, last: &Self, catalog: &Catalog) -> bool {
         let is_restored = |id| {
             catalog
@@ -225,7 +227,7 @@ impl Point {
             })
     }
 
-    /// The positions whose next record is not saved.
+    /// The number of group positions whose next record is not saved.
     pub fn overtaken_groups(&self) -> usize {
         let topics = by_name(&self.topics);
         let start = |topic, index| {
@@ -268,8 +270,8 @@ impl Point {
         all
     }
 
-    /// Sets the groups back to this point. One that had no position then begins at the log start,
-    /// because its output is not restored. Returns those positions.
+    /// Sets the groups back to this point. A group that had no position then begins at the log
+    /// start, because its output is not restored. Returns those partitions.
     pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> Replaying {
         let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self
@@ -362,7 +364,7 @@ impl Rewind {
     }
 }
 
-/// The saved topics.
+/// The partitions of the saved topics, by topic name.
 fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
     topics
         .values()

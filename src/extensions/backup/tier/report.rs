@@ -43,7 +43,7 @@ fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
 }
 
 impl TierReport {
-    /// Also gives the warnings. `is_own` says that the source is the target.
+    /// Builds the report, and gives the warnings. `is_own` says that the source is the target.
     pub(super) fn new(
         job: &Job<'_>,
         contents: &Contents<'_>,

@@ -12,7 +12,8 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use purlin_client_core::bulk::{Bound, Configs, Resource, offset_of};
 use std::collections::BTreeSet;
 
-/// Truncates the snapshot to what an earlier run has fixed. Returns the attached partitions.
+/// Truncates the snapshot to the partitions and end offsets that an earlier run has attached.
+/// Returns those partitions.
 pub(super) async fn fit_to_target(
     session: &Session<'_>,
     snapshot: &mut Snapshot,
@@ -48,7 +49,8 @@ pub(super) async fn fit_to_target(
     Ok(attached)
 }
 
-/// An earlier run may have fixed ends that lie before the current restore point.
+/// Checks the ends that an earlier run has attached, which may lie before the current restore
+/// point. That is an error if transactions follow them, and otherwise a warning.
 pub(super) fn check_kept_ends(
     session: &Session<'_>,
     snapshot: &Snapshot,
@@ -81,7 +83,9 @@ pub(super) fn check_kept_ends(
     Ok(())
 }
 
-/// In a marked topic the local start moves last: to the attached end, or to the start of a copy.
+/// Keeps the ends of the partitions that an earlier run has finished, and returns those partitions.
+/// Their local start shows it, because a restore moves that last: to the attached end, or to the
+/// start of a copy.
 async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
     let name = topic.name.as_str();
     let count = topic.partitions.len();

@@ -30,7 +30,7 @@ const GONE: &str = "their grace period is over, or they were deleted before an u
 const COMPACTED: &str = "some were compacted before an upload";
 const NOT_UPLOADED: &str = "they are not uploaded";
 
-/// One request for the topics of an earlier time.
+/// One restore with `--at`: a request for the topics as they were at an earlier time.
 pub(super) struct Undo<'a> {
     pub(super) at: TimestampMs,
     pub(super) later: Later,
@@ -108,18 +108,19 @@ fn last_of_each_snapshot(all: &[Saved]) -> impl Iterator<Item = &Saved> {
     all.chunk_by(move |one, next| id(one) == id(next)).filter_map(<[_]>::last)
 }
 
-/// One partition's restore points around the time.
+/// One partition's restore points around the requested time.
 struct Timeline<'a> {
     undo: &'a Undo<'a>,
     source: Source<'a>,
     facts: &'a TopicFacts,
+    /// The last point up to the requested time.
     before: Option<&'a Stage>,
-    /// Up to the end of that history.
+    /// The later points, for as long as they continue the same log.
     later: &'a [Stage],
     /// The partition has since got other records at the same offsets.
     is_forked: bool,
     missing: Vec<Missing>,
-    /// Those that all partitions of a topic share.
+    /// The warnings that all partitions of a topic share.
     warnings: Vec<String>,
 }
 
@@ -149,23 +150,26 @@ impl<'a> Timeline<'a> {
         stage.map(|stage| saved(stage, self.source.key.1)).unwrap_or_default()
     }
 
-    /// The index in `later` of the first point that has all that was written until the time.
+    /// The index in `later` of the first point that has all that was written until the requested
+    /// time.
     fn first_after(&self) -> Option<usize> {
         self.later.iter().position(|stage| stage.moment.taken_ms >= self.undo.at)
     }
 
-    /// The configs of the time, if the topic had snapshots.
+    /// The topic's description at the requested time, if it had snapshots.
     fn facts_then(&self) -> Option<&TopicFacts> {
         self.before.or(self.later.first())?.topic.facts.as_ref()
     }
 
-    /// Whether every record counted at the time, so that later compaction is a loss.
+    /// Whether the topic was not compacted at the requested time, so that later compaction has lost
+    /// records.
     fn was_log(&self) -> bool {
         self.facts_then().is_some_and(|facts| !is_compacted(facts))
     }
 
-    /// The policy can change and change back between two points, so any kept point counts, and so do
-    /// the gaps that compaction has left.
+    /// Whether the partition is restored as a compacted topic, which ends at the requested time.
+    /// The cleanup policy can change and change back between two points, so every kept point is
+    /// checked, and so are the gaps that compaction has left.
     async fn is_table(&self) -> Result<bool, purlin_remote::Error> {
         let mut facts =
             self.undo.past.stages(self.source.key.0).iter().flat_map(|stage| &stage.topic.facts);
@@ -173,8 +177,8 @@ impl<'a> Timeline<'a> {
             && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
     }
 
-    /// The offsets after the point before the time, among which records were compacted before their
-    /// upload. It downloads them only if a point has seen gaps since.
+    /// The range in which records were compacted before their upload, after the point `before`. The
+    /// records are downloaded only if a later point has seen gaps, or is too old to tell.
     async fn later_gaps(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
         let known = self.before.and_then(|stage| stage.topic.gaps_ms);
         if self.later.iter().all(|stage| !stage.is_legacy && stage.topic.gaps_ms == known) {
@@ -203,7 +207,8 @@ impl<'a> Timeline<'a> {
         self.missing.extend(cause.map(|cause| Missing::of_topic(&self.facts.name, cause)));
     }
 
-    /// For a table that ends at `end`. `points` are the flags for the nearest restore points.
+    /// Gives the warnings for a compacted partition that ends at `end`. `points` are the flags for
+    /// the nearest restore points.
     fn warn_of_table(&mut self, end: Offset, dating: &Dating, points: &str) {
         let name = &self.facts.name;
         if dating.trusts_producers() {
@@ -221,6 +226,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// Records that the offsets from `start` to `end` are missing.
     fn lacks(&mut self, start: Offset, end: Option<Offset>, cause: &str) {
         if end.is_none_or(|end| start < end) {
             let partition = Some(self.source.key.1.0);
@@ -266,7 +272,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// The partition as it was at the time.
+    /// The extent of a compacted partition, as it was at the requested time.
     async fn table(&mut self) -> Result<Extent, purlin_remote::Error> {
         let base = self.saved(self.before);
         let meter = self.undo.meter;
@@ -344,7 +350,7 @@ impl<'a> Timeline<'a> {
         Ok(heads)
     }
 
-    /// The records of that time, and all later ones.
+    /// The extent with the records of the requested time, and all later ones.
     async fn log(&mut self) -> Result<Extent, purlin_remote::Error> {
         let heads = self.heads().await?;
         let at = self.undo.at;
@@ -387,7 +393,7 @@ impl<'a> Timeline<'a> {
             let index = self.source.key.1;
             self.undo.meter.warn(format!("{name}-{index} has the later offsets {end} to {}, which are not uploaded, and so are left out", live.end.plus(-1)));
         }
-        // Otherwise such gaps would have made it a table.
+        // Without `--later all`, such gaps would have made `is_table` true.
         if self.undo.later == Later::All
             && self.was_log()
             && let Some(gap) = self.later_gaps().await?
@@ -398,7 +404,8 @@ impl<'a> Timeline<'a> {
         Ok(Extent { may_grow: true, ..self.finish(patchwork, needed_from..end) })
     }
 
-    /// Retired heads expire in order, so then all later ones exist.
+    /// Whether a head that was retired by the requested time still exists. Retired heads expire in
+    /// order, so all later ones then exist too.
     fn has_retired_head_before(&self) -> bool {
         let Undo { past, at, .. } = self.undo;
         past.retired_from(self.source.key, *at).first().is_some_and(|retired| retired.since <= *at)
