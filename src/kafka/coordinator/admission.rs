@@ -1,20 +1,21 @@
-//! Decides who may create more stored state once its memory is short: all but those who have
-//! created much of it lately.
+//! Decides who may create more stored state while memory is short. Only owners (users or addresses)
+//! that have created much of it lately are refused.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitTopic;
 use std::collections::BTreeMap;
 
-/// What anyone may create: about 1,000 groups or transactional ids.
+/// The bytes that any owner may create, even in a shortage: about 1,000 groups or transactional
+/// ids.
 const FREE_BYTES: usize = 1024 * 1024;
 
-/// What one item counts beside its own size.
+/// The overhead that is charged for each item, in addition to its own size.
 pub(super) const ITEM_BYTES: usize = 1024;
 
 /// The tallies are halved this often.
 const HALF_LIFE_MS: i64 = 24 * 3_600_000;
 
-/// Owners that are remembered. The smallest makes way.
+/// The most owners that are tracked. Those with the smallest tally are evicted for a new one.
 const OWNERS_MAX: usize = 1024;
 
 /// How long health names an owner after a refusal.
@@ -41,9 +42,9 @@ pub const REFUSAL: &str = "the coordinator is short of memory, and this user or 
 pub enum Shortage {
     #[default]
     None,
-    /// Its largest holders may add no items.
+    /// Owners that have exceeded `FREE_BYTES` may add no items.
     Short,
-    /// Nor may they make offsets differ that share their metadata.
+    /// As `Short`, and those owners may not give separate metadata to offsets that share it.
     Exhausted,
 }
 
@@ -53,6 +54,7 @@ pub struct Admission {
     tallies: Mutex<BTreeMap<String, Tally>>,
 }
 
+/// The bytes that one owner has created lately.
 #[derive(Debug)]
 struct Tally {
     bytes: usize,
@@ -75,7 +77,8 @@ impl Admission {
         *self.shortage.lock()
     }
 
-    /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly full.
+    /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly
+    /// full.
     pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool, now_ms: i64) -> bool {
         let mut tallies = self.tallies.lock();
         if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
@@ -92,7 +95,7 @@ impl Admission {
         }
         if tally.bytes >= FREE_BYTES && (is_crowded || self.shortage() != Shortage::None) {
             if !tally.was_refused_lately(now_ms) {
-                // Most of the responses have only a code.
+                // The reason is logged, because most responses carry only an error code.
                 purlin_base::warn!(?owner, "refused a request: {REFUSAL}");
             }
             tally.refused_ms = Some(now_ms);
@@ -102,7 +105,8 @@ impl Admission {
         true
     }
 
-    /// The owners beyond their free part, with their bytes, and whether they were refused lately.
+    /// Lists each owner that has reached `FREE_BYTES`, its bytes, and whether it was refused
+    /// lately.
     pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
         let tallies = self.tallies.lock();
         let heavy = tallies.iter().filter(|(_, tally)| tally.bytes >= FREE_BYTES);

@@ -46,7 +46,7 @@ pub(super) fn report(records: &[Encoded]) {
     }
 }
 
-/// Whether the record was worth a line.
+/// Logs a record of a classic or consumer group. Returns whether it wrote a line.
 fn log(record: &Record) -> bool {
     match record {
         Record::ClassicGroup { group, value: Some(value) } if value.members.is_empty() => {
@@ -119,7 +119,7 @@ fn clients(group: &ClassicGroupValue) -> String {
     shown.collect::<Vec<_>>().join(",")
 }
 
-/// Clients choose these names, up to 32 KiB each.
+/// Truncates a name for the log, because clients choose names of up to 32 KiB.
 fn short(name: &str) -> &str {
     (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
 }

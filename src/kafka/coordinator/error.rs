@@ -2,7 +2,7 @@
 
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// By what a client does next.
+/// Why a coordinator cannot serve a request. Each variant implies what the client does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Another node coordinates the group: find out which.
@@ -14,7 +14,7 @@ pub enum Error {
     /// No group can have this name: give up.
     #[error("the group's name is too long")]
     InvalidGroup,
-    /// Nobody can say or store anything now: try again later.
+    /// The coordinator cannot read or store state now: try again later.
     #[error(
         "the coordinator cannot store anything: too few in-sync replicas, or the write timed out"
     )]

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 /// How long it waits for a shard that is loading.
 const CATALOG_LOAD_WAIT_MS: u64 = 20;
 
-/// What could be read.
+/// The positions that could be read, and the shards and share groups that could not.
 #[derive(Debug, Default)]
 pub struct Export {
     pub positions: Positions,
@@ -54,7 +54,7 @@ impl Export {
 }
 
 impl Runtime<Groups> {
-    /// `None` unless this node has the shard loaded.
+    /// Reads one page of a shard's offsets. Returns `None` unless this node has the shard loaded.
     pub(super) async fn export_page(
         &self,
         shard: PartitionIndex,
@@ -120,7 +120,7 @@ impl Coordinators {
         part
     }
 
-    /// All pages or none.
+    /// Reads all pages of a shard. Returns `None` if any page is unavailable.
     async fn export_shard(
         &self,
         node: NodeId,
@@ -151,7 +151,7 @@ impl Coordinators {
             let begun = Instant::now();
             let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };
             let Ok(rows) = rows else { continue };
-            // Without a lag, it may have waited for a partition's leader.
+            // A row without a lag may mean a wait for a partition's leader, which is not busy time.
             if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {
                 part.busy += begun.elapsed();
             }

@@ -34,7 +34,7 @@ pub enum GroupRequest {
         producer_id: ProducerId,
         request: OffsetCommitRequest,
     },
-    /// Follows a group's TxnOffsetCommit that had these results.
+    /// Stores offset 0 where a TxnOffsetCommit was refused for a position in a deleted topic.
     StartRefused(Str, Vec<OffsetCommitTopicResult>),
     Share(ShareRequest),
     Streams(Str, StreamsRequest),

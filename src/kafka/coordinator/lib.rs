@@ -1,17 +1,19 @@
 //! This crate coordinates Kafka's groups and transactions.
 //!
 //! State lives in two compacted, replicated topics. The leader of a partition coordinates
-//! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state machines.
-//! One [`runtime`] runs any state machine that implements [`machine::Machine`]. `transactions`
-//! connects the two coordinators with partition leaders, on this node and, through `network`, on
-//! others. `share` keeps the delivery state of share groups, whose state machine is `share_state`.
+//! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state
+//! machines. One [`runtime`] runs any state machine that implements [`machine::Machine`].
+//! `transactions` connects the two coordinators with partition leaders, on this node and, through
+//! `network`, on others. `share` keeps the delivery state of share groups, whose state machine is
+//! `share_state`.
 //!
 //! ```text
 //! request → Shard: lock { state machine decides → one batch appended } → committed → response, effects
 //! ```
 //!
 //! Invariants:
-//! - A response leaves only after the records that it rests on, and all before them, are committed.
+//! - A response is sent only after the records that it depends on, and all before them, are
+//!   committed.
 //! - A shard serves only while this node leads its partition, in the epoch in which it loaded it;
 //!   what it appends is fenced by that epoch.
 //! - A shard whose append failed is thrown away and loaded again: memory never holds what the log
@@ -77,7 +79,7 @@ pub struct Coordinators {
 /// A committed offset, for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Whose, and of which partition.
+    /// The group, topic and partition.
     pub whose: WhoseOffset,
     /// The next offset to be read.
     pub offset: Offset,
@@ -239,7 +241,7 @@ impl Coordinators {
         self.groups.partition_of(group)
     }
 
-    /// How far the groups of this node's shards have come, for metrics.
+    /// The committed offsets of all groups in this node's shards, for metrics.
     #[must_use]
     pub fn committed(&self) -> Vec<Committed> {
         let mut all = Vec::new();
@@ -251,7 +253,7 @@ impl Coordinators {
         all
     }
 
-    /// About the first `count_max` of [`Self::committed`], by group and topic.
+    /// Lists about the first `count_max` of [`Self::committed`], by group and topic.
     pub fn topic_offsets(&self, mut count_max: usize) -> Vec<group::TopicOffsets> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
@@ -288,7 +290,7 @@ impl Coordinators {
             .is_none_or(|(bytes, is_crowded)| self.admit(owner, bytes, is_crowded))
     }
 
-    /// The same for a transactional id.
+    /// Returns false if a transactional id is new, and `owner` may add no more stored state.
     pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
         self.transactions
             .runtime
@@ -306,7 +308,7 @@ impl Coordinators {
         sizes::Sizes { groups: &self.groups, transactions: &self.transactions.runtime }
     }
 
-    /// About the memory of groups, transactional ids and share state. May wait for the disk.
+    /// Estimates the memory of groups, transactional ids and share state. May wait for the disk.
     pub fn memory_bytes(&self) -> usize {
         self.groups.memory_bytes()
             + self.transactions.runtime.memory_bytes()

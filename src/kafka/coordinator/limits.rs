@@ -21,39 +21,38 @@ pub const GROUP_OFFSETS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Bytes of the records of one step, which are one batch.
 pub const GROUP_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Milliseconds between two looks at a partition that cannot commit.
+/// The interval at which a partition that cannot commit is checked again.
 pub const GROUP_STALLED_LOOK_MS: u64 = 100;
 
-/// Replicas of internal topics, as soon as there are so many nodes.
+/// The replication factor of internal topics, once the cluster has that many nodes.
 pub const INTERNAL_REPLICAS_MAX: usize = 3;
 
-/// Members of one group, whatever `group.max.size` and `group.consumer.max.size` say, with those that
-/// were only given an id so far.
+/// The most members of one group, including pending ids, even if `group.max.size` or
+/// `group.consumer.max.size` is higher.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 
-/// Bytes that the members of one classic group bring along: names, and what they tell the leader.
+/// The most bytes of one classic group's members: their names and protocol metadata.
 pub const GROUP_MEMBERS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes that the leader of a classic group assigns to all members.
 pub const GROUP_ASSIGNMENTS_BYTES_MAX: usize = 6 * 1024 * 1024;
 
-/// Bytes that all members of a shard's groups bring along; for classic ones, also what they are
-/// assigned.
+/// The most bytes of all members in a shard, including classic groups' assignments.
 pub const GROUP_SHARD_MEMBERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Memory that the metadata of the members of a group may take whose partitions the broker assigns. It
-/// may have to be written at once, with their assignments, when the group changes its protocol.
+/// The most memory for the member metadata of one consumer group. It may have to be written at
+/// once, with the assignments, when the group changes its protocol.
 pub const CONSUMER_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Memory that the metadata of one such member may take.
+/// The most memory for the metadata of one member of a consumer group.
 pub const CONSUMER_BYTES_MAX: usize = 1024 * 1024;
 
-/// Letters of names times states of patterns after which a step ends: some milliseconds, even of
-/// patterns that were made to be slow.
+/// The work (bytes of names times states of patterns) after which a step of matching ends. It takes
+/// a few milliseconds, even for patterns that were made to be slow.
 pub const GROUP_PATTERN_WORK_PER_STEP: usize = 200_000;
 
-/// Bytes of what one request that names several groups is answered with, roughly; groups beyond are to be
-/// asked for again.
+/// The approximate limit on the response to a request that names several groups. The client must
+/// request the remaining groups again.
 pub const GROUP_RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(GROUP_STEP_BYTES < GROUP_BATCH_BYTES_MAX);

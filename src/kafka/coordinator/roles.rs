@@ -6,8 +6,8 @@
 //! Invariants:
 //! - Nothing waits for a role that the metadata gives to another node, or that this node has tried
 //!   and failed to take.
-//! - The time runs from when the node began that work. So the holds of one request do not add up, and
-//!   a node whose disk hangs soon refuses at once.
+//! - The timeout runs from when the node fell behind its metadata. So the holds of one request do
+//!   not add up, and a node whose disk hangs soon refuses at once.
 
 use futures::future::{BoxFuture, Either, Ready, ready};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
@@ -16,7 +16,8 @@ use purlin_replication::partition::Table;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest hold. Later requests of the connection wait too, so it is far below clients' timeouts.
+/// The longest hold. Later requests of the connection wait too, so it is far below clients'
+/// timeouts.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// A role may be taken or lost before the node has caught up, so a hold also checks this often.

@@ -7,10 +7,10 @@ use purlin_settings::broker;
 use purlin_settings::config::BrokerConfig;
 use std::sync::Arc;
 
-/// What the coordinators of a node go by.
+/// The settings of a node's group coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// What the rules go by.
+    /// The settings of groups.
     pub groups: Arc<GroupConfig>,
     /// Whether `group.initial.rebalance.delay.ms` was set; else the cluster decides.
     pub delay_given: bool,
@@ -31,7 +31,7 @@ pub struct OffsetsTopic {
 }
 
 impl Settings {
-    /// Those of a node. What was not given has Kafka's default.
+    /// Reads the settings of a node. Unset ones have Kafka's defaults.
     #[must_use]
     pub fn of(config: &BrokerConfig) -> Self {
         Self {

@@ -30,7 +30,8 @@ async fn send_request(
     }
 }
 
-/// Also returns the internal topics that the caller should create.
+/// Handles a heartbeat. Returns its response, and the internal topics that the caller should
+/// create.
 pub async fn heartbeat(
     coordinators: &Coordinators,
     caller: Caller,

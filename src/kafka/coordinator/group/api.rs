@@ -18,7 +18,7 @@ use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetc
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// Who calls.
+/// The client that sent a request.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     /// The version of the request, which decides between error codes.
@@ -31,12 +31,12 @@ pub struct Caller {
     pub fresh_id: Str,
 }
 
-/// One request.
+/// A request to a shard, with its sender and the ticket for its response.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// Comes back with the response.
+    /// Identifies the call, and is returned with the response.
     pub ticket: Ticket,
-    /// Who calls.
+    /// The client that sent the request.
     pub caller: Caller,
     /// What is asked.
     pub request: Request,
@@ -61,18 +61,18 @@ pub enum Request {
     OffsetFetch(FetchOffsets),
     /// Offsets are to be forgotten.
     OffsetDelete(OffsetDeleteRequest),
-    /// What is known of a classic group.
+    /// Describes a classic group.
     DescribeGroup(Str),
-    /// What is known of a consumer group.
+    /// Describes a consumer group.
     DescribeConsumerGroup(Str),
-    /// Which groups there are.
+    /// Lists the shard's groups.
     ListGroups(ListGroupsRequest),
-    /// A group is to be forgotten.
+    /// Deletes a group.
     DeleteGroup(Str),
 }
 
 impl Request {
-    /// Whether it only asks, so that it can be answered while nothing can be stored.
+    /// Whether the request only reads, so that it can be served while the shard cannot write.
     #[must_use]
     pub fn is_read(&self) -> bool {
         matches!(
@@ -123,7 +123,7 @@ pub enum Response {
     DeleteGroup(DeletedGroup),
 }
 
-/// The response to a call that no group was asked about.
+/// The error code for a group whose name is empty or unknown.
 pub(super) fn no_group(group: &Str) -> ErrorCode {
     if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::GroupIdNotFound }
 }

@@ -1,4 +1,4 @@
-//! The settings that the rules go by, under Kafka's names.
+//! The settings of the group coordinator, with their Kafka names.
 
 use super::Topics;
 use purlin_settings::group::{CONSUMER_HEARTBEAT_INTERVAL_MS, CONSUMER_SESSION_TIMEOUT_MS};
@@ -22,17 +22,18 @@ pub struct GroupConfig {
     pub consumer_heartbeat_interval_ms: i32,
     /// `group.consumer.max.size`: members of a consumer group.
     pub consumer_size_max: usize,
-    /// `group.consumer.assignors`: the assignors that a member may ask for; the first is the default.
+    /// `group.consumer.assignors`: the assignors that a member may ask for; the first is the
+    /// default.
     pub consumer_assignors: Vec<String>,
     /// `group.consumer.migration.policy`: whether groups may change from classic to consumer.
     pub may_upgrade: bool,
-    /// The same: whether groups may change from consumer to classic.
+    /// `group.consumer.migration.policy`: whether groups may change from consumer to classic.
     pub may_downgrade: bool,
     /// `offset.metadata.max.bytes`: what a client may leave with an offset.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`, in milliseconds: how long offsets are kept that nobody uses.
     pub offsets_retention_ms: i64,
-    /// `offsets.retention.check.interval.ms`: time between two looks for such offsets.
+    /// `offsets.retention.check.interval.ms`: the time between two scans for expired offsets.
     pub offsets_retention_check_ms: i64,
 }
 

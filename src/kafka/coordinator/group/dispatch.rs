@@ -41,7 +41,7 @@ impl Groups {
         if !timeouts.contains(&request.session_timeout_ms) {
             return Some(refused(&request.member_id, ErrorCode::InvalidSessionTimeout));
         }
-        // Version 0 has none.
+        // JoinGroup version 0 has no rebalance timeout.
         if caller.version == 0 || request.rebalance_timeout_ms < 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
@@ -149,7 +149,7 @@ impl Groups {
 
     fn try_delete(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), ErrorCode> {
         let is_empty = match self.table.groups.get(name) {
-            // It has become a share group since the shell looked, which must delete its state too.
+            // It has become a share group since the caller checked. A retry deletes its state too.
             Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
             Some(group) => group.is_vacant(),
             None => return Err(ErrorCode::GroupIdNotFound),
@@ -165,7 +165,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Takes back all that is stored of a group without members, but for its offsets.
+    /// Writes tombstones for the records of a group without members, except for its offsets.
     pub(super) fn forget_group(&mut self, step: &mut Step<'_>, group: &Str) {
         match self.table.groups.get(group) {
             Some(Group::Classic(_)) => {

@@ -1,9 +1,9 @@
-//! Members that arrive from a mirror's source, where they joined their group.
+//! Hands a group over from a mirror's source cluster, where its members joined.
 //!
-//! They fetch here before they learn that they are unknown. If they were fenced, their last commit would fail, and
-//! records would be handled twice. So they are asked to revoke their partitions, and nobody joins until they have.
-//! A member that has yet to revoke, and the owner of a partition that nobody has named, are awaited for a session
-//! timeout, like any silent member.
+//! Those members fetch here before they learn that they are unknown. If they were fenced, their
+//! last commit would fail, and records would be handled twice. So they are asked to revoke their
+//! partitions, and nobody joins until they have. A member that has yet to revoke, and the owner of
+//! a partition that nobody has named, are awaited for a session timeout, like any silent member.
 
 use super::api::{Request, Response};
 use super::offsets::Offsets;
@@ -22,26 +22,27 @@ use purlin_base::types::hash::fnv1a;
 use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A handover ends this long after the last request of an arriving member. It is the default heartbeat interval.
+/// A handover ends this long after the last request of an arriving member. It is the default
+/// heartbeat interval.
 const QUIET_MS: i64 = 5_000;
 /// Arriving members prolong a handover up to this age.
 const PROLONGED_MS_MAX: i64 = 30_000;
-/// A new coordinator resumes a handover whose last commit is younger.
+/// A new coordinator resumes a handover whose last commit is younger than this.
 pub(super) const RECENT_MS: i64 = 60_000;
 /// An ended handover is remembered, so that a stuck member cannot keep the others out.
 const KEPT_MS: i64 = 300_000;
-/// Further members are awaited only while they send requests.
+/// The most members that a handover tracks. Others are awaited only while they send requests.
 const MEMBERS_MAX: usize = 1_000;
 const HEARTBEAT_MS: i32 = 500;
 const COOPERATIVE: &str = "cooperative-sticky";
 
-/// Where an offset came from. The greatest counts for its group.
+/// Where an offset came from. A group's origin is the greatest among its offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// Also a copy in a topic that is still mirrored.
+    /// Committed in this cluster, or copied for a topic that is still mirrored.
     Local,
     CutOver,
-    /// A recent one, which a change of coordinator may have interrupted.
+    /// Committed recently in a handover, which a change of coordinator may have interrupted.
     Handover,
 }
 
@@ -105,7 +106,8 @@ impl Handover {
 #[derive(Debug, Default)]
 pub(super) struct Handovers(BTreeMap<Str, Handover>);
 
-/// A cooperative member rejoins with its partitions, and revokes them only for an empty assignment.
+/// The partitions that a cooperative member still owns as it rejoins. It revokes them only when it
+/// gets an empty assignment.
 fn kept(request: &JoinGroupRequest) -> Vec<Partitions> {
     let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE);
     protocol
@@ -134,7 +136,7 @@ impl Handovers {
         }
     }
 
-    /// Responds in place of a group without members.
+    /// Responds for a group without members during its handover. `None` lets the request through.
     pub(super) fn intercept(
         &mut self,
         step: &Step<'_>,
@@ -251,8 +253,8 @@ impl Handovers {
             }
             Request::SyncGroup(_) | Request::OffsetCommit(_) => return None,
             Request::JoinGroup(join) => {
-                // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading its
-                // old partitions. Its first commit after the handover would then be refused.
+                // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading
+                // its old partitions. Its first commit after the handover would then be refused.
                 super::classic::refused(&join.member_id, ErrorCode::NotCoordinator)
             }
             _ => refuse(ErrorCode::CoordinatorLoadInProgress),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// An emptied map keeps a node for eleven entries, which would be most of an empty group's memory.
+/// Frees the node that an emptied map keeps, which would be most of an empty group's memory.
 pub(super) fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
     if map.is_empty() {
         map.clear();

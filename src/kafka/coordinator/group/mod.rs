@@ -11,7 +11,8 @@
 //! Invariants:
 //! - A record is replayed from the bytes that are written, never from what they were made of.
 //! - Every step is bounded, in records, in bytes and in work ([`crate::limits`]).
-//! - A response never runs ahead of the records that it rests on: the shell holds both together.
+//! - A response is sent only after the records that it depends on are committed. The runtime holds
+//!   it back until then.
 //!
 //! The state machine never reads a clock, draws a random number, waits, or does I/O.
 //!
@@ -76,7 +77,7 @@ use streams::StreamsGroups;
 use table::{Group, GroupTable};
 use timers::{Timer, Timers};
 
-/// Timers that one step of a shard handles; the next step goes on.
+/// The most timers that one step of a shard handles. The rest wait for the next step.
 const GROUP_TIMERS_PER_STEP_MAX: usize = 256;
 
 /// The groups of one shard.
@@ -100,14 +101,14 @@ impl Groups {
         }
     }
 
-    /// About the memory that the shard takes.
+    /// Estimates the shard's memory.
     pub(super) fn bytes(&self) -> usize {
         self.table.groups.len() * super::admission::ITEM_BYTES
             + self.table.members_bytes
             + self.table.offsets.bytes()
     }
 
-    /// About what a description of the group holds.
+    /// Estimates the size of the group's description, or returns `None` if there is no such group.
     pub(super) fn members_size(&self, group: &str) -> Option<Size> {
         Some(match self.table.groups.get(group)? {
             Group::Classic(group) => Size { rows: 0, bytes: group.counted_bytes },
@@ -125,7 +126,7 @@ impl Groups {
             .sum()
     }
 
-    /// About the bytes that a request adds; `None` if too few to count.
+    /// Estimates the bytes that a request adds. Returns `None` if they are too few to count.
     pub(super) fn growth(
         &self,
         group: &str,
@@ -133,7 +134,7 @@ impl Groups {
         shortage: Shortage,
         name_of: impl Fn(purlin_base::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
-        /// Members come and go, so they count only beyond this in a shard.
+        /// Members are transient, so new ones count only once the shard's members exceed this.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;
         const UPDATE_BYTES_FREE: usize = 16 * 1024;
         let has_members = self.table.groups.get(group).is_some_and(|group| !group.is_vacant());
@@ -310,8 +311,7 @@ impl Groups {
         self.table.offsets.all()
     }
 
-    /// Puts off all that is due: for a time in which the shard could not write, nobody is to blame
-    /// for being silent.
+    /// Delays all timers, so that no member times out over a period when the shard could not write.
     pub fn postpone(&mut self, by_ms: i64) {
         self.timers.postpone(by_ms);
     }

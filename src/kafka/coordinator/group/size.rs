@@ -1,11 +1,11 @@
 //! The size of a description, which is known before the description is built.
 
-/// About how much a description of something holds.
+/// The estimated size of a response that describes or lists something.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Entries of arrays.
+    /// The number of array entries.
     pub rows: usize,
-    /// Names, and what clients have stored.
+    /// The bytes of names, and of data that clients have stored.
     pub bytes: usize,
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Step<'a> {
     pub(super) viewer: Option<super::Viewer>,
     effects: Effects,
     bytes: usize,
-    /// Whether the step has taken its time already.
+    /// Whether the step has done slow work, such as matching patterns.
     has_worked: bool,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Step<'a> {
         self.effects.records.push(record);
     }
 
-    /// Says that the step has taken some milliseconds: what can wait is left to the next.
+    /// Marks the step as slow, so that work that can wait is left to the next one.
     pub(super) fn has_worked(&mut self) {
         self.has_worked = true;
     }
@@ -53,7 +53,7 @@ impl<'a> Step<'a> {
         self.has_worked || self.bytes >= GROUP_STEP_BYTES
     }
 
-    /// Whether even work that should not wait has to.
+    /// Whether the step's records have reached the limit at which even urgent work must stop.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= GROUP_COMMIT_BYTES_MAX
     }

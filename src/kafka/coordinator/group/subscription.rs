@@ -1,16 +1,16 @@
-//! What consumers tell each other through classic groups, under the protocol type `consumer`: which
-//! topics they want, and what they were assigned.
+//! The subscriptions and assignments that members of classic groups exchange under the protocol
+//! type `consumer`.
 //!
-//! The group's members own these bytes; the broker only looks into them to know which topics a group
-//! reads, and to speak for members of the classic protocol in a consumer group. Bytes that it does
-//! not understand are not an error: they mean "unknown".
+//! The members own these bytes. The broker parses them only to learn which topics a group reads,
+//! and to serve classic members in a consumer group. Bytes that it cannot parse are not an error:
+//! they mean "unknown".
 
 use bytes::Bytes;
 use purlin_base::protocol::schema::{request, schema};
 use purlin_base::protocol::{Message, Reader, Str};
 use purlin_base::types::PartitionIndex;
 
-/// The protocol type of groups whose members speak like this.
+/// The protocol type of groups whose members use these formats.
 pub(super) const CONSUMER: &str = "consumer";
 
 /// The newest version whose fields are known. Every version begins with what the one before has.

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 pub(super) struct GroupTable {
     pub(super) groups: BTreeMap<Str, Group>,
     pub(super) offsets: Offsets,
-    /// What the members of all groups bring along; for classic ones, also what they are assigned.
+    /// The estimated memory of the members of all groups, including classic groups' assignments.
     pub(super) members_bytes: usize,
 }
 
@@ -38,8 +38,8 @@ pub(super) enum Group {
 }
 
 impl GroupTable {
-    /// Whether a member of a group that has none here may come from a mirror's source. It rejoins after
-    /// UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
+    /// Whether a member of a group that has none here may come from a mirror's source. It rejoins
+    /// after UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
     pub(super) fn may_be_arriving(&self, topics: &dyn Topics, group: &Str) -> bool {
         self.groups
             .get(group)
@@ -60,7 +60,7 @@ impl GroupTable {
         Response::ListGroups(listed.collect())
     }
 
-    /// Takes a group out of memory. As long as there are offsets, there is a group that has them.
+    /// Removes a group from memory. If it has offsets, an empty classic group takes its place.
     pub(super) fn drop_group(&mut self, name: &str) {
         if !self.offsets.has_any(name) {
             self.groups.remove(name);
@@ -91,7 +91,7 @@ impl GroupTable {
 
     /// Writes a record: encodes it, and replays what that gives.
     ///
-    /// A record that does not decode is a mistake of ours; it would be one on every later load.
+    /// Panics if the record does not decode, which is a bug that would also fail every later load.
     pub(super) fn write(&mut self, step: &mut Step<'_>, record: &Record) {
         let encoded = record.encode();
         let replayed = Record::decode(encoded.key.clone(), encoded.value.clone());

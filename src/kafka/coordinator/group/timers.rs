@@ -1,10 +1,10 @@
-//! What becomes due when. Each timer has one time; setting it again moves it.
+//! The timers of a shard's groups. Each timer has one due time, and setting it again moves it.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Something that happens by itself.
+/// An event that is due at a set time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// A member has not been heard of for its session's length.
@@ -56,7 +56,7 @@ impl Timers {
         self.by_time.insert((due_ms, timer));
     }
 
-    /// Takes a timer back.
+    /// Cancels a timer.
     pub(super) fn clear(&mut self, timer: &Timer) {
         if let Some(due_ms) = self.due_ms.remove(timer) {
             self.by_time.remove(&(due_ms, timer.clone()));
@@ -83,7 +83,7 @@ impl Timers {
         self.by_time.first().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Moves all of them.
+    /// Delays every timer by `by_ms`.
     pub(super) fn postpone(&mut self, by_ms: i64) {
         for due_ms in self.due_ms.values_mut() {
             *due_ms = due_ms.saturating_add(by_ms);

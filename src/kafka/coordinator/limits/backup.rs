@@ -6,5 +6,5 @@ pub const CATALOG_CALL_MS: u64 = 2_000;
 /// How long a restore point waits for the commits that are under way. Its call ends after 3 s.
 pub(crate) const DRAIN_MS_MAX: u64 = 2_500;
 
-/// How long it can hold back new ones, including that wait.
+/// How long a restore point can hold back new commits, including `DRAIN_MS_MAX`.
 pub(crate) const PAUSE_MS_MAX: u64 = 4_000;

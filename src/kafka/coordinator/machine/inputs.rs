@@ -53,7 +53,7 @@ pub trait Topics {
     fn leader(&self, _: TopicId, _: PartitionIndex) -> Option<NodeId> {
         None
     }
-    /// That of each partition, in order.
+    /// The leader epoch of each partition of a topic, in order.
     fn leader_epochs(&self, _: TopicId) -> Vec<LeaderEpoch> {
         Vec::new()
     }
@@ -61,8 +61,9 @@ pub trait Topics {
     fn has_mirrored(&self) -> bool {
         false
     }
-    /// The part of the time from `since` to `now` that counts towards the expiry of a committed offset.
-    /// While a copy's source is gone, nothing refreshes the offsets that a failover will need.
+    /// The part of the time from `since` to `now` that counts towards the expiry of a committed
+    /// offset. While a copy's source is gone, nothing refreshes the offsets that a failover will
+    /// need.
     fn counted_ms(
         &self,
         _: TopicId,
@@ -76,7 +77,8 @@ pub trait Topics {
     fn is_cut_over(&self, _: TopicId) -> bool {
         false
     }
-    /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the source's.
+    /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the
+    /// source's.
     fn fork(&self, _: TopicId, _: PartitionIndex, _: LeaderEpoch) -> Option<Offset> {
         None
     }
@@ -84,7 +86,8 @@ pub trait Topics {
     fn first_epoch(&self, _: TopicId) -> LeaderEpoch {
         LeaderEpoch::ZERO
     }
-    /// Where a partition ended when it was restored. Up to there it has the offsets of its original.
+    /// Where a partition ended when it was restored. Up to there it has the offsets of its
+    /// original.
     fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<Offset> {
         None
     }

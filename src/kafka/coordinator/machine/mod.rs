@@ -26,7 +26,7 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
 
-    /// Tells [`Self::loaded`] the earliest time that it can be; `None` if the time is unknown.
+    /// Gives [`Self::loaded`] a lower bound of the current time, or `None` if the time is unknown.
     fn limit_ages(&mut self, _earliest: Option<TimestampMs>) {}
 
     /// Starts serving, after the whole log was replayed.
@@ -50,7 +50,7 @@ pub trait Machine: Debug + Send + Sized + 'static {
     /// What the shard must check before and after `request`.
     fn access(request: &Self::Request) -> Access;
 
-    /// About the memory that the state takes.
+    /// Estimates the memory of the state.
     fn memory_bytes(&self) -> usize;
 
     /// Reports that the shard could not write for `_by_ms`.
@@ -75,7 +75,7 @@ pub struct Ticket(pub u64);
 pub struct Encoded {
     /// The key.
     pub key: Bytes,
-    /// The value, or nothing.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
@@ -90,10 +90,10 @@ pub(crate) fn versioned(version: i16, message: &impl Message) -> Bytes {
 /// What a request needs of its shard.
 #[derive(Debug, Clone, Copy)]
 pub struct Access {
-    /// It never writes, so it is served while the partition cannot commit.
+    /// Whether the request never writes, so that it is served while the partition cannot commit.
     pub is_read: bool,
-    /// A deposed coordinator's response would do harm. Unless a committed write proves the
-    /// leadership, the node must be sure that it was not fenced.
+    /// Whether a deposed coordinator's response would do harm. If so, the node must be sure that it
+    /// was not fenced, unless a committed write proves its leadership.
     pub must_be_current: bool,
 }
 

@@ -26,7 +26,8 @@ const LIMIT: Duration = Duration::from_millis(PEER_CALL_MS);
 /// A call to another node. Errors travel as Kafka's codes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum PeerRequest {
-    /// From a partition leader to a coordinator, which names the partitions that are not in the transaction.
+    /// From a partition leader to a coordinator, which names the partitions that are not in the
+    /// transaction.
     Enlist(Enlistment, Reply<Result<Vec<TopicPartition>, i16>>),
     /// Replaced by `WriteFencedMarkers`. It keeps its index, and is refused.
     WriteMarkers {
@@ -98,8 +99,8 @@ pub enum Network {
 #[derive(Debug)]
 pub struct Connections {
     peers: Peers,
-    /// Slots by node, and by whether the call enlists: enlistments wait for markers, so they must not
-    /// take their slots.
+    /// Slots by node, and by whether the call enlists: enlistments wait for markers, so they must
+    /// not take their slots.
     slots: Mutex<BTreeMap<(NodeId, bool), Arc<Semaphore>>>,
 }
 

@@ -41,7 +41,8 @@ pub(crate) struct Malformed {
     reason: String,
 }
 
-/// Passes the entries of `batches` to `each`, in order. Returns the offset after the last whole batch.
+/// Passes the entries of `batches` to `each`, in order. Returns the offset after the last whole
+/// batch.
 pub(crate) fn unpack(
     batches: &Bytes,
     mut each: impl FnMut(Entry) -> Result<(), ReplayError>,
@@ -69,7 +70,7 @@ pub(crate) fn unpack(
                 let key = record.key.ok_or_else(|| malformed(offset, &"it has no key"))?;
                 Entry::Record {
                     transaction: header.is_transactional().then_some(producer_id),
-                    // Copied, or what is kept of one record would keep the whole batch.
+                    // The bytes are copied, because a slice would keep the whole batch in memory.
                     key: Bytes::copy_from_slice(&key),
                     value: record.value.map(|value| Bytes::copy_from_slice(&value)),
                 }

@@ -21,7 +21,7 @@ const GROUP_LOAD_BYTES: usize = 4 * 1024 * 1024;
 /// Why the state could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The partition says why.
+    /// The partition could not be read, or this node no longer leads it.
     #[error(transparent)]
     Partition(#[from] partition::Error),
     /// A bug in Purlin, which is logged.
@@ -30,7 +30,7 @@ pub(crate) enum Error {
     /// A record cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// What is there is no batch.
+    /// The bytes at this offset are not a valid batch.
     #[error("no batch can be read at offset {0}")]
     Unreadable(Offset),
 }
@@ -58,7 +58,7 @@ pub(crate) async fn load<M: Machine>(
         let nothing_left =
             matches!(response.records, Records::Ready(_)) && response.records.is_empty();
         if nothing_left {
-            // What was there to the end has been compacted away.
+            // Compaction has removed all remaining records.
             break;
         }
         let batches = partition.load(response.records).await?;
@@ -74,7 +74,8 @@ pub(crate) async fn load<M: Machine>(
                 was_replaced = false;
             }
             None if was_replaced => return Err(Error::Unreadable(next)),
-            // A cleaner may have replaced the segment meanwhile: the next look finds it as it is now.
+            // A cleaner may have replaced the segment meanwhile: the next look finds it as it is
+            // now.
             None => was_replaced = true,
         }
     }

@@ -28,8 +28,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Milliseconds that a request waits for its shard to be loaded, before the client is told to try
-/// again: some old clients take that response badly, and most shards are there in no time.
+/// How long a request waits for its shard to load before the client is told to retry. Some old
+/// clients handle that error badly, and most shards load quickly.
 const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.
@@ -189,7 +189,7 @@ impl<M: Machine> Runtime<M> {
         if let Some(shard) = old.filter(|shard| !shard.is_due_again()) {
             return Some(Arc::clone(shard));
         }
-        // Reported until a load succeeds.
+        // The previous failure is still reported until a load succeeds.
         let failure = old.and_then(|shard| shard.load_failure());
         let shard = Shard::new(partition, epoch, &self.local, Arc::clone(&self.driver), failure);
         if let Some(old) = shards.insert(index, Arc::clone(&shard)) {

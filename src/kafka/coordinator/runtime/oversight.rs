@@ -8,12 +8,12 @@ use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Milliseconds between two looks at which partitions of the offsets topic this node leads.
+/// The interval at which the node checks which partitions of an internal topic it leads.
 const GROUP_OVERSIGHT_MS: u64 = 500;
 
 impl<M: Machine> Runtime<M> {
-    /// Runs until the shutdown. A request begins its shard by itself; this is for the timers and
-    /// effects of shards that nobody asks.
+    /// Starts and ends shards until the shutdown. A request starts its own shard, so this serves
+    /// the timers and effects of shards that get no requests.
     pub async fn oversee(&self, mut shutdown: Shutdown) {
         let Some(mut news) = self.local.metadata.subscribe() else { return };
         let interval = Duration::from_millis(GROUP_OVERSIGHT_MS);
@@ -28,11 +28,12 @@ impl<M: Machine> Runtime<M> {
                         }
                     }
                 }
-                // The partitions follow the metadata a little later.
+                // Partitions change leadership a little after the metadata, so they are also
+                // polled.
                 () = pulse::sleep(interval) => {}
             }
             self.follow_leaderships();
-            // Without a quorum this would wait for long, and everything here with it.
+            // The timeout keeps a proposal without a quorum from blocking this loop.
             let _ = timeout(interval, self.raise_replication_factor()).await;
         }
         self.retain(|_, _| false);

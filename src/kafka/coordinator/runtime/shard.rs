@@ -4,7 +4,8 @@
 //! - State, append and waiting tickets change together, under one lock; nobody awaits under it.
 //! - Every waiting request gets its response, or an error when the shard ends.
 //! - While the partition can't commit, nothing is decided that would have to be stored.
-//! - An effect starts after its records are committed, and reports only to the shard that started it.
+//! - An effect starts after its records are committed, and reports only to the shard that started
+//!   it.
 
 use super::batch::pack;
 use super::source::Source;
@@ -34,7 +35,7 @@ const GROUP_RELOAD_MS: i64 = 500;
 /// Milliseconds before a shard with a malformed record is read again.
 const MALFORMED_RELOAD_MS: i64 = 10_000;
 
-/// Longest sleep of a shard's task, in milliseconds: timers that are further off are looked at again.
+/// The longest sleep of a shard's task. For a later timer, it wakes and sleeps again.
 const WAKE_MS_MAX: i64 = 3_600_000;
 
 /// Delay before the next attempt on a partition that cannot commit.
@@ -70,7 +71,7 @@ enum State<M: Machine> {
         failure: Option<String>,
     },
     Serving(Box<Serving<M>>),
-    /// Over. May be loaded again from then on, if this node still leads.
+    /// The shard has ended. It may be loaded again from `again_at_ms`, if this node still leads.
     Over {
         again_at_ms: i64,
         failure: Option<String>,
@@ -82,7 +83,7 @@ struct Serving<M: Machine> {
     machine: M,
     waiting: BTreeMap<Ticket, oneshot::Sender<Reply<M>>>,
     last_ticket: u64,
-    /// The last append. The next response rests on it.
+    /// The last append, which must be committed before the next response is sent.
     written: Option<Appended>,
     /// Since when the partition cannot commit.
     stalled_since_ms: Option<i64>,
@@ -168,7 +169,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Waits until the state is there, or cannot be had.
+    /// Waits until loading has succeeded or failed.
     pub(crate) async fn settled(&self) {
         // The sender lives as long as the shard.
         let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await;
@@ -193,7 +194,8 @@ impl<M: Machine> Shard<M> {
         self.effect_done.notify_waiters();
     }
 
-    /// A panic under the lock may leave half a step behind: the shard is over, and loaded again.
+    /// Locks the state. A poisoned lock may hide half a step, so the shard ends and is loaded
+    /// again.
     fn lock(&self) -> MutexGuard<'_, State<M>> {
         match spawn::lock_in_place(&self.state) {
             Ok(state) => state,
@@ -257,8 +259,8 @@ impl<M: Machine> Shard<M> {
         let _ = self.carry_out(&mut state, output, None);
     }
 
-    /// Does a part of what is due; how long to wait until more is, or nothing once the shard is over.
-    /// Requests get the lock in between.
+    /// Handles some due timers, so that requests get the lock between calls. Returns how long to
+    /// wait for the next one, or `None` once the shard has ended.
     fn tick(self: &Arc<Self>) -> Option<Duration> {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return None };
@@ -307,14 +309,15 @@ impl<M: Machine> Shard<M> {
     pub(crate) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return };
-        // The newest image: a commit may have been taken for a topic that an older one does not know.
+        // The newest image is used, because a commit may name a topic that an older one lacks.
         let image = self.metadata.image();
         let output = serving.machine.topics_changed(self.now(), &ImageTopics(&image), change);
         // A failure ends the shard; loading it again looks at the topics anew.
         let _ = self.carry_out(&mut state, output, None);
     }
 
-    /// Passes a request to the state machine, and waits for the response and for what it rests on.
+    /// Passes a request to the state machine, and returns its response once the records are
+    /// committed.
     pub async fn call(self: &Arc<Self>, request: M::Request) -> Result<M::Response, Error> {
         let must_be_current = M::access(&request).must_be_current;
         let reply = self.begin(&mut self.lock(), request, None)?;
@@ -403,7 +406,7 @@ impl<M: Machine> Shard<M> {
         let reply = reply.await.map_err(|_| Error::NotCoordinator)?;
         self.committed_upto(reply.written).await?;
         if must_be_current && !reply.has_written && !self.surely_leads() {
-            // Another node may have moved on while this one stood still.
+            // Another node may have taken over while this one was paused or cut off.
             return Err(Error::NotCoordinator);
         }
         Ok(reply.response)

@@ -4,7 +4,7 @@ use super::surroundings::Surroundings;
 use purlin_metadata::{Command, Image, Response, Subscription};
 use std::sync::Arc;
 
-/// The part of [`metadata::Handle`] that coordinators use.
+/// The part of `purlin_metadata::Handle` that coordinators use.
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     Quorum(purlin_metadata::Handle),

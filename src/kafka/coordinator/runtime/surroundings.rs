@@ -29,7 +29,7 @@ pub struct Surroundings {
 struct State {
     image: Arc<Image>,
     has_lease: bool,
-    /// The simulation takes them after each step.
+    /// The outgoing calls, which the simulation takes after each step.
     calls: Vec<PeerCall>,
 }
 

@@ -12,10 +12,10 @@ use purlin_metadata::state::{AlterReassignments, Broker, Command, CreateTopics, 
 use purlin_settings::topic;
 use std::sync::Arc;
 
-/// Partitions of the offsets topic in any other cluster (Kafka's default).
+/// The partition count of an internal topic in a cluster of several nodes (Kafka's default).
 const GROUP_SHARDS_DEFAULT: i32 = 50;
 
-/// Kafka's name for it.
+/// The topic of groups and their offsets, under Kafka's name for it.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The delivery state of share groups, under Kafka's name for it.
@@ -24,13 +24,13 @@ pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 /// The schema registry's topic. `_schemas` may belong to a registry that users already run.
 pub const SCHEMAS_TOPIC: &str = "__purlin_schemas";
 
-/// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so that tools
-/// which look for that partition find it.
+/// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so
+/// that tools which look for that partition find it.
 pub(crate) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
     let hash = group
         .encode_utf16()
         .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // The one number without an absolute value counts as 0.
+    // `i32::MIN` has no absolute value, and counts as 0.
     hash.checked_abs().unwrap_or(0).checked_rem(count).map(PartitionIndex)
 }
 
@@ -78,7 +78,7 @@ impl<M: Machine> Runtime<M> {
             partitions: wanted.partitions.unwrap_or(partitions),
             replication_factor: match wanted.replicas {
                 Replicas::Exactly(factor) => factor,
-                // The controller's default, from the nodes that it knows. It counts cordoned ones.
+                // -1 selects the controller's default, which would also count cordoned nodes.
                 Replicas::UpTo(INTERNAL_REPLICAS_MAX) if !has_cordon => -1,
                 Replicas::UpTo(most) => factor_possible(&image, most),
             },
@@ -92,7 +92,7 @@ impl<M: Machine> Runtime<M> {
             validate_only: false,
             now: self.local.clock.now(),
         });
-        // A refusal says that somebody else was faster, or that no broker can hold it now.
+        // A refusal is ignored: the topic exists by now, or no broker can hold it yet.
         self.local.metadata.propose(command).await.map(drop)
     }
 
@@ -127,7 +127,7 @@ impl<M: Machine> Runtime<M> {
 
 /// One replica per node that is alive, up to `most`.
 fn factor_possible(image: &Image, most: usize) -> i16 {
-    // Who is being drained or cordoned is about to go, and its replicas with it.
+    // Draining and cordoned nodes do not count, because they are about to leave.
     let stays = |broker: &&Arc<Broker>| {
         !image.state().is_draining(broker.id) && !image.state().is_cordoned(broker.id)
     };

@@ -1,4 +1,4 @@
-//! The topics of an image, as the rules look at them.
+//! Presents the topics of a metadata image to the state machines.
 
 use crate::machine::{Topic, Topics, TopicsChange};
 use purlin_base::protocol::Str;

@@ -45,7 +45,7 @@ pub struct Reset {
     pub start: Offset,
     /// Inclusive ranges to skip.
     pub finished: Vec<(Offset, Offset)>,
-    /// Whether what is finished stays so.
+    /// Whether offsets that are already finished stay finished.
     pub keeps_finished: bool,
 }
 
@@ -259,7 +259,8 @@ impl Shares {
         Ok(results)
     }
 
-    /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry on.
+    /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry
+    /// on.
     pub(crate) async fn delete_group(self: &Arc<Self>, group: &Str) -> Result<(), Refusal> {
         self.send_request(group, ShareRequest::Hold { group: group.clone(), creates: false })
             .await?;
@@ -270,7 +271,7 @@ impl Shares {
         self.send_request(group, ShareRequest::Delete(group.clone())).await.map(drop)
     }
 
-    /// Whether there was any.
+    /// Deletes a group's state for one topic, or for all. Returns whether there was any.
     async fn delete_state(
         self: &Arc<Self>,
         group: &str,
@@ -287,7 +288,7 @@ impl Shares {
     }
 
     async fn release(&self, group: &Str) {
-        // A hold also ends by itself, and with its shard.
+        // Errors are ignored, because a hold also ends on a timeout and with its shard.
         let _ = self.send_request(group, ShareRequest::Release(group.clone())).await;
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// How long a leader's report of a backlog holds. It is repeated every second.
 const BACKLOG_REPORT_MS: u64 = 2_000;
 
-/// Each with the end of its report.
+/// The share-partitions that have a backlog, each with the time at which its report expires.
 #[derive(Debug, Default)]
 pub(super) struct Backlogs(Mutex<BTreeMap<Key, Instant>>);
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Share-partitions in one such report.
+/// The most share-partitions in one report of backlogs.
 const BACKLOGS_PER_REPORT_MAX: usize = 2_000;
 /// Operations of one node that wait for one shard.
 const QUEUED_OPERATIONS_MAX: usize = 65_536;
@@ -40,7 +40,8 @@ type Reply = oneshot::Sender<Result<Outcome, StateError>>;
 pub(super) struct Queues(Mutex<BTreeMap<PartitionIndex, VecDeque<(Operation, Reply)>>>);
 
 impl Queues {
-    /// The next call. Once nothing waits, the entry is removed and the task must end.
+    /// Takes the operations of the next call. If none wait, the entry is removed and the task must
+    /// end.
     fn take(&self, shard: PartitionIndex) -> Option<(Vec<Operation>, Vec<Reply>)> {
         let mut queues = self.0.lock();
         let queue = queues.get_mut(&shard)?;

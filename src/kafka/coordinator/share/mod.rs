@@ -1,7 +1,7 @@
 //! The stored delivery state of share groups (KIP-932), in `__share_group_state`.
 //!
-//! State is sharded by group. `share_state` is the pure state machine, `calls` reaches it from any node,
-//! and `admin` combines it with the membership in `crate::group`.
+//! State is sharded by group. `share_state` is the pure state machine, `calls` reaches it from any
+//! node, and `admin` combines it with the membership in `crate::group`.
 //!
 //! Invariants:
 //! - A share-partition has one owner. A claim, a reset or a deletion fences every earlier token.
@@ -173,7 +173,8 @@ impl Shares {
         }
     }
 
-    /// The holds of each shard, if all respond. The caller bounds the wait.
+    /// Reads from each shard the dead-letter offsets that are still needed. Returns `None` unless
+    /// all shards respond. The caller bounds the wait.
     pub async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Some(Vec::new()) };

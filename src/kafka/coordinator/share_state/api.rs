@@ -99,7 +99,7 @@ pub struct DeadLetterMark {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// No further letter may be written there.
+    /// Whether no further dead letter may be written there.
     pub is_sealed: bool,
 }
 
@@ -134,11 +134,11 @@ pub struct Expired {
 pub struct Write {
     pub key: Key,
     pub token: Token,
-    /// From 1. A write at or below the last applied one succeeds without effect.
+    /// Counts a token's writes from 1. One at or below the last applied succeeds without effect.
     pub sequence: u64,
-    /// The stored start offset only rises.
+    /// The new start offset, which is ignored if it is below the stored one.
     pub start: Offset,
-    /// They overlay the stored ranges, in order.
+    /// The changed ranges, which overlay the stored ones in order.
     pub ranges: Vec<Range>,
     /// Replaces the stored mark.
     pub mark: Option<DeadLetterMark>,
@@ -148,7 +148,7 @@ pub struct Write {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexPage {
     pub first: Offset,
-    /// Empty to delete the page.
+    /// The content, or empty bytes to delete the page.
     pub bytes: Bytes,
 }
 
@@ -253,7 +253,7 @@ pub enum Operation {
         first: Offset,
         last: Offset,
     },
-    /// Like `Reset`, but what is finished stays so.
+    /// Like `Reset`, but offsets that are already finished stay finished.
     Finish {
         key: Key,
         start: Offset,
@@ -368,7 +368,8 @@ impl Progress {
         ROW_BYTES + size_of_val(self.finished.as_slice())
     }
 
-    /// Follows retention, and returns the unfinished offsets below `end`; `None` without a start.
+    /// Moves the start past what retention has deleted, and counts the unfinished offsets below
+    /// `end`. Returns `None` if there is no start offset.
     pub(crate) fn lag(&mut self, log_start: Offset, end: Offset) -> Option<i64> {
         let mut start = self.start?.max(log_start);
         self.finished.retain(|(first, last)| {

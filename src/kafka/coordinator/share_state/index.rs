@@ -1,7 +1,7 @@
 //! The pages of one shard's job indexes.
 //!
-//! A page only saves a new leader from reading the log. So pages have a budget of their own, and one
-//! that does not fit is dropped instead of failing the acknowledgements that came with it.
+//! A page only saves a new leader from reading the log. So pages have a budget of their own, and
+//! one that does not fit is dropped instead of failing the acknowledgements that came with it.
 
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};
@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 /// Memory for the pages of one shard: about ten million jobs with keys and due times.
 const BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes after which a read takes no further page. It leaves space for the other operations of its call.
+/// Bytes after which a read takes no further page. It leaves space for the other operations of its
+/// call.
 const READ_BYTES: usize = STEP_BYTES / 2;
 
 #[derive(Debug, Default, PartialEq)]

@@ -14,7 +14,7 @@ const STATE_BITS: u8 = 0b111;
 const HAS_GAP: u8 = 1 << 3;
 const HAS_LENGTH: u8 = 1 << 4;
 const DELIVERIES_SHIFT: u8 = 5;
-/// In the three highest bits: the count follows.
+/// In the three highest bits of a range's first byte, this value means that the count follows.
 const MANY_DELIVERIES: u16 = 7;
 
 /// Sorted, disjoint ranges. A change costs only the blocks that it touches.
@@ -43,7 +43,7 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// At most 63 bits.
+/// Reads a varint of at most 63 bits.
 fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
     let mut value = 0;
     for shift in (0..63).step_by(7) {
@@ -56,7 +56,7 @@ fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Reads the range that follows `next`, and moves that past it.
+/// Reads the range that follows the offset `next`, and advances `next` past it.
 fn take_range(bytes: &mut &[u8], next: &mut i64) -> Option<Range> {
     let head = *bytes.split_off_first()?;
     let mut field = |flag| if head & flag == 0 { Some(0) } else { take_varint(bytes) };
@@ -98,7 +98,7 @@ impl Block {
         Self::of_packed(ranges, &bytes)
     }
 
-    /// `bytes` are the packed `ranges`.
+    /// Builds a block from `ranges` and `bytes`, their packed form.
     fn of_packed(ranges: &[Range], bytes: &[u8]) -> Self {
         Self {
             last: ranges.last().map_or(Offset::NONE, |range| range.last),
@@ -151,7 +151,7 @@ impl Ranges {
     pub(crate) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
-                // With the blocks of both neighbours, so that equal ranges always join.
+                // The rewrite includes both neighbours' blocks, so that equal ranges always merge.
                 let first = self
                     .block_index(change.first.plus(-1))
                     .min(self.blocks.len().saturating_sub(1));
@@ -206,7 +206,7 @@ impl Ranges {
         }
     }
 
-    /// Each block after its length.
+    /// Encodes all blocks, each preceded by its length.
     pub(crate) fn pack(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.bytes + 2 * self.blocks.len());
         for block in &self.blocks {
@@ -216,7 +216,8 @@ impl Ranges {
         out
     }
 
-    /// Packs changes as they are, with those that only clear a range. `None` unless they ascend.
+    /// Packs changes without merging them, including those that only clear a range. Returns `None`
+    /// unless they ascend.
     pub(crate) fn pack_changes(changes: &[Range]) -> Option<Vec<u8>> {
         let ascend = changes.first()?.first >= Offset::ZERO
             && changes.is_sorted_by(|before, after| before.last < after.first);
@@ -227,7 +228,7 @@ impl Ranges {
         })
     }
 
-    /// `None` if the bytes are malformed.
+    /// Decodes the output of `pack`. Returns `None` if the bytes are malformed.
     pub(crate) fn unpack(mut bytes: &[u8]) -> Option<Self> {
         let mut all = Self::default();
         let mut ranges = Vec::new();
@@ -272,7 +273,7 @@ impl<'de> Deserialize<'de> for Ranges {
     }
 }
 
-/// Both inputs are sorted and disjoint.
+/// Lays `above` over `below`, and drops what precedes `start`. Each input is sorted and disjoint.
 fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> Vec<Range> {
     let mut merged = Merged { ranges: Vec::with_capacity(above.len()), next: start };
     let mut below = below.peekable();
@@ -291,7 +292,7 @@ fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> 
 
 struct Merged {
     ranges: Vec<Range>,
-    /// Offsets below it are decided.
+    /// The first offset that is not merged yet.
     next: Offset,
 }
 
@@ -306,7 +307,7 @@ impl Merged {
             range.deliveries = 0;
         }
         match self.ranges.last_mut() {
-            // The same as no range.
+            // Offsets that were never delivered need no range.
             _ if range.state == RecordState::Available && range.deliveries == 0 => {}
             Some(last)
                 if last.last.next() == range.first

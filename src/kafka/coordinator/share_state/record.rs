@@ -125,7 +125,7 @@ impl KeyLayout {
         Encoded { key: versioned(kind, self), value: None }
     }
 
-    /// `None` for a kind that this release does not know.
+    /// Decodes a key and its kind. Returns `None` for a kind that this release does not know.
     pub(crate) fn read(bytes: Bytes) -> Result<Option<(i16, Self)>, DecodeError> {
         let mut reader = Reader::new(bytes);
         let kind = i16::from_be_bytes(reader.array()?);
@@ -134,7 +134,7 @@ impl KeyLayout {
     }
 }
 
-/// A later version begins with the fields of version 0.
+/// Decodes a value of any version, because later ones begin with the fields of version 0.
 pub(crate) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes);
     let _version: [u8; 2] = reader.array()?;

@@ -39,7 +39,8 @@ pub struct Store {
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
     bytes: usize,
-    /// A reset keeps them, because they describe the log and not the group's progress.
+    /// The job indexes. A reset keeps them, because they describe the log and not the group's
+    /// progress.
     indexes: Indexes,
     /// Entries of `topics` whose topic was deleted.
     obsolete: BTreeSet<(Arc<str>, TopicId)>,
@@ -49,7 +50,8 @@ pub struct Store {
 struct TopicState {
     /// Partitions at or above this count were added while the group read the topic.
     initial_count: i64,
-    /// The leader epoch of each of the others at that time. Old records have none.
+    /// The leader epochs of the partitions below `initial_count`, when the group first read the
+    /// topic. Old records have none.
     initial_epochs: Vec<LeaderEpoch>,
     partitions: BTreeMap<PartitionIndex, Stored>,
 }
@@ -90,7 +92,8 @@ impl Batch {
 }
 
 impl TopicState {
-    /// An added partition starts at 0, or `latest` would skip its first records (KAFKA-20742).
+    /// The state of a partition without a record. One that was added later starts at 0, because
+    /// `latest` would skip its first records (KAFKA-20742).
     fn initial(&self, partition: PartitionIndex) -> Stored {
         Stored {
             token: NO_OWNER,
@@ -120,8 +123,8 @@ impl Stored {
         ROW_BYTES + self.ranges.len() * STORED_RANGE_BYTES
     }
 
-    /// The record for `changes`, which are applied already. A snapshot comes when the updates have
-    /// cost about as much.
+    /// Builds the record for `changes`, which are applied already. It is an update, or a snapshot
+    /// once the updates since the last one have cost about as much as a snapshot.
     fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
         let [least, most] = UPDATES_PER_SNAPSHOT;
         let len = self.ranges.len();
@@ -152,7 +155,8 @@ impl Stored {
         KeyLayout::of(key, 0).with(record::SNAPSHOT, &value)
     }
 
-    /// Beyond `count` ranges, one more stands for the number of the remaining offsets.
+    /// Lists up to `count` finished ranges. If there are more, one extra range stands for them, of
+    /// which only the length is exact.
     fn finished(&self, count: usize) -> Vec<(Offset, Offset)> {
         let mut all = self.ranges.iter().filter(|range| range.state.is_finished());
         let mut listed: Vec<_> =
@@ -183,7 +187,7 @@ impl Stored {
         }
     }
 
-    /// With the ranges that are not packed.
+    /// Converts a stored value. Ranges that were not packed are returned separately.
     fn parse(value: StateValue) -> Result<(Self, Vec<Range>), Malformed> {
         let stored = Self {
             token: Token(value.token),
@@ -327,7 +331,7 @@ impl Store {
             Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
         let mut new = Stored { token, leader_epoch, sequence: 0, ..old };
         self.check_capacity(key, &new)?;
-        // Deliveries wait for this record, and a snapshot may have megabytes.
+        // This may be an update, because deliveries wait for it and a snapshot may have megabytes.
         batch.push(new.record(key, &[]));
         self.put(key, new);
         self.last_token = token.0;
@@ -352,7 +356,8 @@ impl Store {
         Ok(Outcome::DueLetters(due.take_while(|range| range.first <= *offsets.end()).collect()))
     }
 
-    /// Also makes a read linearizable without a lease: a deposed shard cannot commit the record.
+    /// Stores the last token. This also makes a read linearizable without a lease, because a
+    /// deposed shard cannot commit the record.
     fn write_last_token(&self, batch: &mut Batch) {
         let value = Count { count: self.last_token, ..Default::default() };
         batch.push(KeyLayout::default().with(record::TOKENS, &value));
@@ -442,7 +447,7 @@ impl Store {
         Ok(())
     }
 
-    /// A full shard still accepts changes that do not grow it.
+    /// Fails if `new` exceeds a limit. A full shard still accepts changes that do not grow it.
     fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
         let grows = || {
             self.stored(key).is_none_or(|old| {
@@ -514,7 +519,7 @@ impl Store {
         Ok(if is_done { Outcome::Done } else { Outcome::Unfinished })
     }
 
-    /// False if the batch filled up first.
+    /// Deletes a group's state for one topic. Returns false if the batch filled up first.
     fn delete_topic(&mut self, group: &Arc<str>, topic: TopicId, batch: &mut Batch) -> bool {
         let mut key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
         while !batch.is_full() {

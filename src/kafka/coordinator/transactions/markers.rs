@@ -70,7 +70,8 @@ impl Markers {
             let image = self.groups.local.metadata.image();
             let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
             for name in std::mem::take(&mut partitions) {
-                // This image is newer than the coordinator's election, so a missing topic was deleted.
+                // This image is newer than the coordinator's election, so a missing topic was
+                // deleted.
                 match image.partition(&name).map(|state| state.leader) {
                     Some(Some(leader)) => by_leader.entry(leader).or_default().push(name),
                     Some(None) => partitions.push(name),
@@ -121,7 +122,8 @@ impl Markers {
             }
             codes.into_iter().flatten().map(ErrorCode::from_i16).collect()
         };
-        // A later epoch has written there, so this transaction was ended there before.
+        // INVALID_PRODUCER_EPOCH means that a later epoch has written, so this transaction has
+        // ended.
         let is_done = |code| matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch);
         let mut codes = codes.into_iter();
         names.into_iter().filter(|_| !codes.next().is_some_and(is_done)).collect()
@@ -185,7 +187,7 @@ impl Markers {
         };
         let name = partition.topic_partition();
         let appended = if name.topic.as_str() == OFFSETS_TOPIC {
-            // The group coordinator has to apply it in log order.
+            // The marker goes through the group shard, which must apply it in log order.
             let shard = self.groups.loaded_shard(name.partition).await;
             shard.map_err(|_| partition::Error::NotLeader)?.append_marker(marker, &is_current)?
         } else {

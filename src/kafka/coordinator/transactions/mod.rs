@@ -1,5 +1,5 @@
-//! The shell around [`super::txn`]: serves clients, verifies writes for partition leaders, and
-//! delivers markers.
+//! Runs the state machine of [`super::txn`]: serves clients, verifies writes for partition leaders,
+//! and delivers markers.
 
 mod markers;
 mod pause;
@@ -286,14 +286,16 @@ impl Transactions {
                 Ok(missing) if missing.is_empty() => {}
                 Ok(_) => return Err(ErrorCode::TransactionAbortable),
                 Err(ErrorCode::ProducerFenced) => return Err(ErrorCode::InvalidProducerEpoch),
-                // Any other retriable code would send the client to look for the group's coordinator.
+                // Any other retriable code would send the client to look for the group's
+                // coordinator.
                 Err(error) if error.is_retriable() => {
                     return Err(ErrorCode::CoordinatorLoadInProgress);
                 }
                 Err(error) => return Err(error),
             }
         }
-        // Whichever node took this transaction's first offsets has made sure that they were not late.
+        // Whichever node took this transaction's first offsets has made sure that they were not
+        // late.
         if version >= COMMIT_REPEATED_SINCE {
             guard.trust_opening();
         }
@@ -377,7 +379,7 @@ impl Writer {
         partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
     }
 
-    /// Fails if the verified write may be late.
+    /// Fails if the verified write may be a delayed request of an earlier transaction.
     pub fn screen(
         &self,
         partition: &Partition,
@@ -389,8 +391,8 @@ impl Writer {
     }
 }
 
-/// Gives the group a start wherever a position in a deleted topic was refused. That needs a write of
-/// its own, because the transaction will abort.
+/// Stores offset 0 for the group wherever a position in a deleted topic was refused. That needs a
+/// separate write, because the transaction will abort.
 async fn start_refused_partitions(
     shard: &Arc<Shard<Groups>>,
     group: Str,
@@ -415,7 +417,7 @@ fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|row| (&topic.name, row.partition_index)));
     let rows: HashSet<_> = rows.collect();
-    // Coordinators do not compress.
+    // The decompression limit is 0, because coordinators do not compress their batches.
     decode_records(stored, 0).is_ok_and(|mut records| {
         records.all(|record| {
             match record.map(|record| Record::decode(record.key.unwrap_or_default(), record.value))

@@ -1,8 +1,8 @@
 //! Holds back commits while a restore point reads its offsets (decision 082).
 //!
-//! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a commit
-//! marker in only some of its partitions at any time since the pause returned, unless it writes to a
-//! topic that the point leaves out.
+//! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a
+//! commit marker in only some of its partitions at any time since the pause returned, unless it
+//! writes to a topic that the point leaves out.
 
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::runtime::Runtime;
@@ -17,16 +17,17 @@ use std::time::Duration;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// A producer, and the time of its decision.
+/// Identifies a commit by its producer and the time of its decision.
 type Commit = (ProducerId, TimestampMs);
 
-/// Every decision to commit passes it.
+/// A gate that every decision to commit must pass, and that a restore point closes.
 #[derive(Debug, Default)]
 pub(super) struct CommitGate {
     lock: Arc<RwLock<()>>,
-    /// With the id of the restore point.
+    /// While the gate is closed, the id of the restore point and the write lock.
     closed: Mutex<Option<(u64, OwnedRwLockWriteGuard<()>)>>,
-    /// The commit that the last pause waited for last. If it is still there, it is stuck, not slow.
+    /// The last commit that the previous pause waited for. If it is still incomplete, it counts as
+    /// stuck, and the next pause fails without waiting for it.
     awaited: Mutex<Option<Commit>>,
 }
 
@@ -74,6 +75,8 @@ impl CommitGate {
     }
 }
 
+/// Waits until a shard's decided commits are complete, except those that write to a `lagging`
+/// topic. Returns `None` if the shard is unavailable, or `may_await` refuses a commit.
 async fn drain(
     runtime: &Runtime<TxnShard>,
     index: PartitionIndex,

@@ -10,11 +10,11 @@ use purlin_replication::partition::late::{Late, Moment, Newest, RetryChallenge, 
 /// What a coordinator has seen of an id's connections. None of it is stored.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Connections {
-    /// The newest that has added to or ended a transaction in this epoch.
+    /// The newest connection that has added to or ended a transaction in this epoch.
     newest: Newest,
-    /// The producer may have left a connection for the previous coordinator.
+    /// Guards against requests on a connection that the producer abandoned before a failover.
     failover: RetryChallenge,
-    /// It may have left one that is older than that of its InitProducerId.
+    /// Guards against an InitProducerId on a connection that is older than that of the last one.
     init: RetryChallenge,
 }
 
@@ -23,7 +23,8 @@ impl Connections {
         Self { failover: RetryChallenge::before(moment), ..Self::default() }
     }
 
-    /// The epoch fences all earlier requests, except an InitProducerId that names none.
+    /// Resets the state for a new epoch, which fences all earlier requests. `init` stays, because
+    /// an InitProducerId may name no epoch.
     pub(super) fn begin_epoch(&mut self) {
         *self = Self { init: self.init, ..Self::default() };
     }
@@ -32,6 +33,7 @@ impl Connections {
         self.init = RetryChallenge::before(sender.opened);
     }
 
+    /// Fails if `operation` may be a delayed request that would act on a later transaction.
     pub(super) fn screen(
         &mut self,
         stored: &Transaction,

@@ -91,7 +91,8 @@ pub(super) struct TxnShard {
     bytes: usize,
     /// The longest expiration of any node; `None` while the wall clock is not trusted.
     expiration_ms_min: Option<i64>,
-    /// Stored times are aged up to this at the load. A clock that is ahead would abort transactions.
+    /// A lower bound of the current time, from which a load computes the age of stored times. A
+    /// clock that is ahead would otherwise abort transactions early.
     earliest: Option<TimestampMs>,
     /// When this node began to coordinate.
     since: Moment,
@@ -125,12 +126,12 @@ fn bytes_of(id: &str, transaction: &Transaction) -> usize {
 }
 
 impl TxnShard {
-    /// Whether the shard is nearly full; `None` if it has the id.
+    /// Whether the shard is nearly full, or `None` if it has the id already.
     pub(super) fn crowding(&self, id: &str) -> Option<bool> {
         (!self.ids.contains_key(id)).then_some(self.bytes > self.config.bytes_max / 4 * 3)
     }
 
-    /// About the memory of an id and its transaction.
+    /// Estimates the memory of an id and its transaction.
     pub(super) fn id_bytes(&self, id: &str) -> Option<usize> {
         self.ids.get(id).map(|slot| bytes_of(id, &slot.stored))
     }
@@ -171,7 +172,7 @@ impl TxnShard {
     fn write(&mut self, step: &mut Step, id: &Str, value: Option<Transaction>) {
         let now_ms = step.now.monotonic_ms;
         let value = value.map(|value| Transaction { updated: step.now.time, ..value });
-        // Detached, or the id would keep its request's frame alive.
+        // The id is detached, so that it does not keep its request's frame alive.
         let record = Record { id: id.detach(), value };
         let encoded = record.encode();
         step.bytes += encoded.key.len() + encoded.value.as_ref().map_or(0, |value| value.len());
@@ -185,8 +186,8 @@ impl TxnShard {
         });
     }
 
-    /// Starts what follows the stored state: its markers, its time-out or its expiry. `left_ms` says
-    /// how much remains of the whole time-out or expiration.
+    /// Starts what follows the stored state: its markers, its time-out or its expiry. `left_ms`
+    /// says how much remains of the whole time-out or expiration.
     fn schedule(&mut self, step: &mut Step, id: &str, left_ms: impl Fn(&Transaction, i64) -> i64) {
         let Some((id, Slot { stored, .. })) = self.ids.get_key_value(id) else { return };
         let id = id.clone();
@@ -239,7 +240,7 @@ impl TxnShard {
         Response::Listed(matching.map(row).collect())
     }
 
-    /// The planted bugs of a failover.
+    /// Injects the failover bugs of the active `Mutant`, if any, for tests to detect.
     fn misload(&mut self, step: &mut Step, id: &Str) {
         let Some(open) = self.get(id).filter(|stored| stored.state == State::Ongoing) else {
             return;

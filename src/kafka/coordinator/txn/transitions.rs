@@ -190,7 +190,7 @@ impl TxnShard {
     /// The id's state, if `producer` may write now.
     fn writable(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        // EndTxn has handed out the next id already.
+        // The next producer id is not fenced, because EndTxn has already handed it out.
         if stored.next_producer_id != producer.id || !stored.state.is_prepared() {
             stored.check_current(producer)?;
         }
@@ -270,7 +270,7 @@ impl TxnShard {
                 return Err(ErrorCode::ProducerFenced);
             }
             repeat(&next, commit)?;
-            // The coordinator aborted it at the last epoch, and had no producer id to go on with.
+            // The coordinator aborted the transaction at the last epoch, without a new producer id.
             if next.epoch > EPOCH_MAX {
                 let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
                 next.rotate(fresh);

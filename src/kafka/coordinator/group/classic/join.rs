@@ -15,8 +15,8 @@ use crate::machine::Ticket;
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// Bytes of a classic group for which static members that come back wait a millisecond, if others came
-/// back just before: each record has the whole group.
+/// After storing the ids of returning static members, a group pauses one millisecond for this many
+/// of its bytes before it stores more, because each record holds the whole group.
 const GROUP_RETURN_BYTES_PER_MS: usize = 16 * 1024;
 /// How long a new member's JoinGroup may wait, in milliseconds. The client may be gone without a
 /// trace, and has no id yet to send heartbeats with; if it is there it asks again.
@@ -28,10 +28,10 @@ pub(in crate::group) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// From this version on a leader can be told to leave the assignment as it is (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
-/// Bytes of a member's id before the part that makes it unique: texts of the protocol end at 32,767.
+/// The longest prefix of a member id, in bytes. A protocol string holds at most 32,767.
 const MEMBER_ID_PREFIX_BYTES_MAX: usize = 32_000;
 
-/// A JoinGroup that fails.
+/// Builds a JoinGroup response with an error.
 pub(in crate::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
     Response::JoinGroup(JoinGroupResponse {
         error_code,
@@ -49,7 +49,7 @@ pub(in crate::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
 }
 
 impl ClassicGroups<'_> {
-    /// Handles JoinGroup for a group that is classic, or none yet. The request was checked.
+    /// Handles a validated JoinGroup for a group that is classic or does not exist yet.
     pub(in crate::group) fn join_classic_group(
         &mut self,
         step: &mut Step<'_>,
@@ -113,7 +113,7 @@ impl ClassicGroups<'_> {
         }
         match group.state {
             State::Empty => true,
-            // The last to come are left out when the limit was lowered.
+            // If the size limit was lowered, the members that join last are refused.
             State::PreparingRebalance => {
                 own.is_some_and(|(_, member)| member.join.is_some()) || group.joining() < size_max
             }
@@ -253,7 +253,8 @@ impl ClassicGroups<'_> {
         self.refresh_classic_session(step, name, id);
     }
 
-    /// A static member that comes back disturbs nobody, if it can work with what was chosen.
+    /// Rebalances for a returning static member, unless the group is stable and its protocol stays.
+    /// `votes_alike` says that the member lists the same protocols as before.
     fn rebalance_for_static_member(
         &mut self,
         step: &mut Step<'_>,
@@ -279,7 +280,7 @@ impl ClassicGroups<'_> {
                     self.store_returned(step, name);
                 }
             }
-            // In the second case the leader may know the member by its old id.
+            // In `CompletingRebalance`, the leader may know the member by its old id.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(step, name),
             State::Empty | State::PreparingRebalance => self.maybe_complete_join(step, name),
         }
@@ -300,8 +301,7 @@ impl ClassicGroups<'_> {
             if may_skip {
                 joined.skip_assignment = group.is_leader(&id);
             } else if group.is_leader(&id) {
-                // It cannot be told to leave the assignment alone, so it is not told that it is the
-                // leader.
+                // This version lacks `skip_assignment`, so the member is not told that it leads.
                 joined.leader = old_id;
                 joined.members = Vec::new();
             }

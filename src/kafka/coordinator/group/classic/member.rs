@@ -8,10 +8,10 @@ use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
 use std::collections::BTreeSet;
 
-/// What a member costs beyond the bytes that it brings, about.
+/// The estimated memory overhead of a member.
 const MEMBER_BYTES: usize = 512;
 
-/// What a protocol of a member costs beyond its bytes, about.
+/// The estimated memory overhead of each protocol of a member.
 const PROTOCOL_BYTES: usize = 128;
 
 /// A member. Its id is the key that it is kept under.
@@ -25,15 +25,15 @@ pub(in crate::group) struct Member {
     pub(in crate::group) client_host: Str,
     /// Milliseconds that it is given to join when the group rebalances.
     pub(in crate::group) rebalance_timeout_ms: i32,
-    /// Milliseconds without a heartbeat after which it is put out.
+    /// The milliseconds without a heartbeat after which the member is removed.
     pub(in crate::group) session_timeout_ms: i32,
     /// The protocols that it can work with, best first. After a failover only the chosen one, until
     /// the member joins again.
     pub(in crate::group) protocols: Vec<ClassicProtocol>,
     /// What it was assigned.
     pub(in crate::group) assignment: Bytes,
-    /// Its JoinGroup, while that waits for the new generation. Changed through the group, which
-    /// counts those who wait.
+    /// The ticket of its JoinGroup, while that waits for the new generation. Change it only through
+    /// the group, which counts the waiting members.
     pub(in crate::group) join: Option<Ticket>,
     /// Its SyncGroup, while that waits for the leader's assignment.
     pub(in crate::group) sync: Option<Ticket>,
@@ -60,7 +60,7 @@ impl Member {
         member
     }
 
-    /// Takes over what a member says when it joins again, and lets it wait.
+    /// Takes the protocols and timeouts from a JoinGroup, and keeps its ticket for the response.
     pub(super) fn rejoin(
         &mut self,
         request: &JoinGroupRequest,
@@ -73,7 +73,7 @@ impl Member {
         self.join = Some(ticket);
     }
 
-    /// A member as it was stored. One that is there keeps what is not stored.
+    /// Builds a member from its record. What is not stored is kept from `old`.
     pub(super) fn restore(
         value: ClassicMemberValue,
         old: Option<Self>,
@@ -105,7 +105,7 @@ impl Member {
         }
     }
 
-    /// What the member says about a protocol.
+    /// The member's metadata for a protocol, or empty bytes if it does not list the protocol.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let own = self.protocols.iter().find(|own| Some(own.name.as_str()) == protocol);
         own.map(|own| own.metadata.clone()).unwrap_or_default()
@@ -116,7 +116,7 @@ impl Member {
         self.join.is_some() || self.sync.is_some()
     }
 
-    /// What the member costs, about.
+    /// Estimates the member's memory.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let names = self.instance.as_ref().map_or(0, |name| name.len());
         let names = names + self.client_id.len() + self.client_host.len();
@@ -125,13 +125,13 @@ impl Member {
         id.len() + names + MEMBER_BYTES + protocols.sum::<usize>()
     }
 
-    /// What an id costs that was given out.
+    /// Estimates the memory of a pending member id.
     pub(super) fn id_bytes(id: &Str) -> usize {
         id.len() + MEMBER_BYTES / 2
     }
 }
 
-/// What the member that a request speaks of would cost, at most.
+/// Estimates the memory of the member that a JoinGroup would add.
 pub(super) fn requested_bytes(request: &JoinGroupRequest) -> usize {
     let protocols = request.protocols.iter();
     let protocols = protocols.map(|own| own.name.len() + own.metadata.len() + PROTOCOL_BYTES);

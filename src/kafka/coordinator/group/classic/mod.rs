@@ -1,5 +1,5 @@
-//! Classic groups: members join, one of them assigns, all fetch what they got (KIP-62, KIP-345,
-//! KIP-394).
+//! Classic groups: members join, their leader assigns, and each fetches its assignment (KIP-62,
+//! KIP-345, KIP-394).
 //!
 //! A group is stored whole, in one record, whenever a generation is assigned, a static member comes
 //! back, or the last member is gone. What happens in between is in memory alone: after a failover
@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - Members of one generation know the same leader, protocol and members.
-//! - Whoever waits is answered: when all have come, when the time is over, or when it is put out.
+//! - Every waiting request gets a response: when all members have arrived, at the timeout, or when
+//!   its member is removed.
 //! - What a client can make the shard keep is bounded, for a group and for all of them.
 //!
 //! The coordinator treats members' metadata as opaque, except for the topics of consumers.
@@ -129,7 +130,7 @@ impl GroupTable {
             return;
         };
         if classic_group(&mut self.groups, &name).is_none() {
-            // What stood here before was of another kind, and is taken back by records before this.
+            // If the group was of another kind, earlier tombstones have removed its records.
             self.groups.insert(name.clone(), Group::Classic(ClassicGroup::default()));
         }
         if let Some(group) = classic_group(&mut self.groups, &name) {
@@ -138,7 +139,7 @@ impl GroupTable {
         self.count_members(&name);
     }
 
-    /// Adds what has changed in a group to what the shard counts.
+    /// Updates the shard's total of member bytes after a change to this group.
     fn count_members(&mut self, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let bytes = group.members_bytes + group.assignments_bytes;
@@ -186,8 +187,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Since when nobody reads those topics that no member wants (`TimestampMs::NONE`: nobody knows
-    /// that anybody did); nothing if that cannot be said.
+    /// The time since which unsubscribed topics are unread, from which their offsets expire.
+    /// `TimestampMs::NONE` means that the commit time counts, and `None` that no offset may expire.
     pub(super) fn unread_since(&self) -> Option<TimestampMs> {
         match (&self.protocol_type, self.state) {
             (None, _) => Some(TimestampMs::NONE),
@@ -197,8 +198,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether an operator may delete offsets of the group. Only of consumers do we know what their
-    /// members read.
+    /// Whether an operator may delete offsets of the group. A group with members must use the
+    /// consumer protocol, because only then are its subscriptions known.
     pub(super) fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
         let is_consumer = self.protocol_type.as_deref() == Some(CONSUMER);
         if self.state == State::Empty || is_consumer {

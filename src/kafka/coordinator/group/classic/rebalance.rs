@@ -1,4 +1,4 @@
-//! The way from one generation to the next, and the timers that see to it that it ends.
+//! Rebalances of a classic group, and the timers that bound their join and sync phases.
 
 use super::join::refused;
 use super::member::Member;
@@ -12,13 +12,13 @@ use crate::machine::Ticket;
 use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
 use purlin_base::protocol::{ErrorCode, Str};
 
-/// The end of a member's session.
+/// The timer that ends a member's session.
 fn session(group: &Str, member: &Str) -> Timer {
     Timer::Session { group: group.clone(), member: member.clone() }
 }
 
 impl ClassicGroups<'_> {
-    /// Begins a rebalance, or ends the first half of the one under way if nobody is missing.
+    /// Begins a rebalance, or completes the join phase of the current one if all have joined.
     pub(super) fn rebalance_or_complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
         match classic_group(&mut self.table.groups, name).map(|group| group.state) {
             Some(State::PreparingRebalance) => self.maybe_complete_join(step, name),
@@ -27,7 +27,7 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Calls all members to join.
+    /// Begins a rebalance, for which all members must join again.
     pub(in crate::group) fn prepare_rebalance(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();
@@ -52,7 +52,7 @@ impl ClassicGroups<'_> {
         self.timers.set(Timer::Join { group: name.clone() }, step.now.monotonic_ms + wait_ms);
     }
 
-    /// Refuses syncs. Their members are alive, and have a whole session from now on.
+    /// Fails waiting SyncGroup requests, and restarts the sessions of their members.
     pub(super) fn refuse_syncs(
         &mut self,
         step: &mut Step<'_>,
@@ -67,8 +67,8 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Ends the first half of a rebalance if nobody is missing. The first one of a group takes its
-    /// time, as more members may be on their way.
+    /// Completes the join phase if all members have joined. The first rebalance of an empty group
+    /// waits for its timer instead, because more members may arrive.
     pub(super) fn maybe_complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let is_waiting = group.state == State::PreparingRebalance && group.first.is_none();
@@ -77,7 +77,8 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// The time to join is over.
+    /// Handles the join timer: stores returned static members, extends the initial delay, or
+    /// completes the join phase.
     pub(in crate::group) fn classic_join_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state == State::Stable {
@@ -113,7 +114,8 @@ impl ClassicGroups<'_> {
             return self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
         }
         if !group.elect_leader() {
-            // Static members alone, and none of them is there. Their sessions will end.
+            // Only static members remain, and none has joined. Wait for a join, or for their
+            // sessions to end.
             let due_ms = now_ms + group.rebalance_timeout_ms().max(1_000);
             return self.timers.set(Timer::Join { group: name.clone() }, due_ms);
         }
@@ -128,7 +130,7 @@ impl ClassicGroups<'_> {
         self.timers.set(Timer::Sync { group: name.clone() }, due_ms);
     }
 
-    /// The time to sync is over. Whoever has not asked for its assignment is put out.
+    /// Handles the sync timer: removes the members that sent no SyncGroup, and rebalances.
     pub(in crate::group) fn classic_sync_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let missing = std::mem::take(&mut group.unsynced);
@@ -142,7 +144,7 @@ impl ClassicGroups<'_> {
         self.table.count_members(name);
     }
 
-    /// A member was silent for too long.
+    /// Handles the session timer of a member or a pending id.
     pub(in crate::group) fn classic_session_ended(
         &mut self,
         step: &mut Step<'_>,
@@ -150,7 +152,8 @@ impl ClassicGroups<'_> {
         id: &Str,
     ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        // Who waits for us cannot send heartbeats. A new member's JoinGroup has a time of its own.
+        // A member that waits for a response cannot send heartbeats, so it stays. For a new member,
+        // this timer is the deadline of its JoinGroup.
         let is_excused = |member: &Member| member.is_waiting() && !member.is_new;
         if !group.members().get(id).is_some_and(is_excused) {
             self.put_out_and_go_on(step, name, id);
@@ -158,7 +161,7 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Removes a member, or an id that was given out, and sees to it that the others go on.
+    /// Removes a member or a pending id, and then begins or advances the rebalance as needed.
     pub(super) fn put_out_and_go_on(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let is_member = group.members().contains_key(id);
@@ -170,8 +173,7 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// Removes a member, or an id that was given out. What the rest of the group makes of it is for
-    /// the caller to see to.
+    /// Removes a member or a pending id. The caller must begin or advance the rebalance.
     pub(super) fn put_out(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         self.respond_to_waiting(step, name, id, ErrorCode::UnknownMemberId);
         self.timers.clear(&session(name, id));
@@ -180,7 +182,7 @@ impl ClassicGroups<'_> {
         group.remove(id);
     }
 
-    /// Fails what a member waits for with an error.
+    /// Fails a member's waiting JoinGroup or SyncGroup.
     pub(super) fn respond_to_waiting(
         &mut self,
         step: &mut Step<'_>,
@@ -201,14 +203,14 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// A member is alive: its session begins anew.
+    /// Restarts a member's session timeout.
     pub(in crate::group) fn refresh_classic_session(
         &mut self,
         step: &Step<'_>,
         name: &str,
         id: &str,
     ) {
-        // The names as they are stored: no request hangs on them.
+        // The timer uses the stored names, so that it does not keep a request's buffer alive.
         let Some((name, _)) = self.table.groups.get_key_value(name) else { return };
         let name = name.clone();
         let Some(group) = classic_group(&mut self.table.groups, &name) else { return };

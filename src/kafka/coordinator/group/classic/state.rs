@@ -1,4 +1,4 @@
-//! What is known of one classic group, and the rules that need nothing else.
+//! The state of one classic group, and the rules that need neither timers nor the shard.
 
 use super::member::Member;
 use crate::group::Topics;
@@ -13,7 +13,7 @@ use purlin_base::types::TimestampMs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Where a group stands between two generations.
+/// The phase of a classic group, as in Kafka.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::group) enum State {
     /// There are no members.
@@ -23,7 +23,7 @@ pub(in crate::group) enum State {
     PreparingRebalance,
     /// All know the generation; the leader's assignment is awaited.
     CompletingRebalance,
-    /// All is assigned.
+    /// The leader's assignment is stored.
     Stable,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct FirstRebalance {
     pub(super) delay_ms: i64,
 }
 
-/// A static member that came back while all was assigned, and waits until its new id is stored.
+/// A static member that rejoined a stable group, and waits until its new id is stored.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) id: Str,
@@ -61,13 +61,13 @@ pub(super) struct Returned {
 
 /// A classic group, or one that only has offsets.
 ///
-/// Invariants: every static name belongs to one member; all members share a protocol; a member that
-/// waits for a response does so for one.
+/// Invariants: every static name belongs to one member; all members share a protocol; a member
+/// waits for at most one response.
 #[derive(Debug, Default)]
 pub(in crate::group) struct ClassicGroup {
-    /// Where it stands.
+    /// The phase of the group.
     pub(in crate::group) state: State,
-    /// Since when.
+    /// When the group entered `state`.
     pub(in crate::group) state_time: TimestampMs,
     /// What kind of group it is; nothing for a group that never had members.
     pub(in crate::group) protocol_type: Option<Str>,
@@ -91,20 +91,20 @@ pub(in crate::group) struct ClassicGroup {
     joining: usize,
     /// How many members can work with each protocol.
     supporters: BTreeMap<Str, usize>,
-    /// What the group waits for when it was empty before.
+    /// The initial delay, during the first rebalance after the group was empty.
     pub(super) first: Option<FirstRebalance>,
     /// Static members that wait until their new ids are stored.
     pub(super) returned: Vec<Returned>,
     /// When such ids were stored last, on the monotonic clock.
     pub(super) returned_at_ms: i64,
-    /// Hashes of the topics that the members read, in order; nothing if unknown. Two topics with the
-    /// same hash are taken for one, which keeps an offset too many.
+    /// The sorted hashes of the subscribed topics, or `None` if they are unknown. A collision only
+    /// keeps an offset that could have expired.
     topics: Option<Vec<u64>>,
     /// Bytes of members, and of ids given out.
     pub(super) members_bytes: usize,
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
-    /// How much of both the shard has counted.
+    /// The part of `members_bytes` and `assignments_bytes` that the shard's total includes.
     pub(in crate::group) counted_bytes: usize,
     /// What was written last.
     #[cfg(test)]
@@ -129,7 +129,7 @@ impl ClassicGroup {
         self.pending.contains(id)
     }
 
-    /// Whether there is nothing about the group but perhaps offsets.
+    /// Whether the group is empty and has no pending ids. It may still have offsets.
     pub(super) fn is_bare(&self) -> bool {
         self.state == State::Empty && self.members.is_empty() && self.pending.is_empty()
     }
@@ -138,7 +138,7 @@ impl ClassicGroup {
         self.joining
     }
 
-    /// Members, and ids given out.
+    /// The number of members and pending ids.
     pub(super) fn size(&self) -> usize {
         self.members.len() + self.pending.len()
     }
@@ -147,7 +147,7 @@ impl ClassicGroup {
         self.leader.as_ref().is_some_and(|leader| *leader == *id)
     }
 
-    /// Whether nobody is missing who was told to join.
+    /// Whether every member has joined, and no id is pending.
     pub(super) fn have_all_joined(&self) -> bool {
         self.joining == self.members.len() && self.pending.is_empty()
     }
@@ -158,8 +158,8 @@ impl ClassicGroup {
         timeouts.max().unwrap_or(0).max(0)
     }
 
-    /// Whether a request speaks for a member. A static name that belongs to another id comes first:
-    /// its holder was replaced, and must not come back.
+    /// Checks that a request comes from a current member. The static name is checked first, so that
+    /// a replaced instance is fenced and does not join again.
     pub(super) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
@@ -192,7 +192,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Gives out an id.
+    /// Records an id that was given to a client, which has yet to join with it.
     pub(super) fn add_pending(&mut self, id: Str) {
         self.members_bytes += Member::id_bytes(&id);
         if let Some(id) = self.pending.replace(id) {
@@ -210,7 +210,7 @@ impl ClassicGroup {
         removed.is_some()
     }
 
-    /// Takes a member in. Its id and static name are free.
+    /// Adds a member. Its id and static name must be unused.
     pub(super) fn add(&mut self, id: Str, member: Member, protocol_type: &Str) {
         self.remove_pending(&id);
         if self.members.is_empty() {
@@ -228,7 +228,7 @@ impl ClassicGroup {
         assert!(before.is_none(), "two members with one id");
     }
 
-    /// Takes a member out. Whoever waits for it has to be answered by the caller.
+    /// Removes a member. The caller must respond to its waiting requests.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         self.unsynced.remove(id);
         let (id, member) = self.members.remove_entry(id)?;
@@ -269,7 +269,7 @@ impl ClassicGroup {
         if self.is_leader(id) {
             self.leader = Some(new_id.clone());
         }
-        // What the old one still owed, the new one does.
+        // The new instance must send the SyncGroup that the old one had not sent.
         if self.unsynced.remove(id) {
             self.unsynced.insert(new_id.clone());
         }
@@ -301,7 +301,7 @@ impl ClassicGroup {
         waiting.filter_map(|(id, member)| Some((id.clone(), member.sync.take()?))).collect()
     }
 
-    /// Calls all members to join. What was assigned before stands only if that was finished.
+    /// Enters `PreparingRebalance`. Assignments are cleared if the last rebalance was unfinished.
     pub(super) fn prepare_rebalance(&mut self, time: TimestampMs) {
         if self.state == State::CompletingRebalance {
             for member in self.members.values_mut() {
@@ -330,7 +330,7 @@ impl ClassicGroup {
         absent
     }
 
-    /// Begins the next generation, and gives the members that are to be told.
+    /// Begins the next generation, and returns the members that wait for a JoinGroup response.
     pub(super) fn next_generation(&mut self, time: TimestampMs) -> Vec<(Str, Ticket)> {
         self.generation = self.generation.wrapping_add(1).max(0);
         self.protocol = self.choose_protocol();
@@ -349,7 +349,7 @@ impl ClassicGroup {
         joined
     }
 
-    /// What a member is told of the generation.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(super) fn joined(&self, id: &Str) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
@@ -403,7 +403,7 @@ impl ClassicGroup {
             return None;
         }
         let mut topics = Vec::new();
-        // Members mostly read the same: one look at equal bytes is enough.
+        // Members often have identical metadata, which is parsed only once.
         let mut seen = BTreeSet::new();
         for member in self.members.values() {
             let metadata = member.metadata(self.protocol.as_deref());
@@ -417,8 +417,8 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Whether members of the group read this topic, so that its offsets must stay. A group of
-    /// consumers that we do not understand reads everything.
+    /// Whether members of the group read this topic, so that its offsets must stay. Consumers whose
+    /// subscriptions cannot be parsed count as reading every topic.
     pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.binary_search(&hash(topic)).is_ok(),
@@ -465,8 +465,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Becomes what was stored. Members that are there keep what is not: their other protocols, and
-    /// the responses that they wait for.
+    /// Replaces the state with a stored record. Existing members keep what is not stored: their
+    /// other protocols, and their waiting requests.
     pub(super) fn restore(&mut self, value: ClassicGroupValue) {
         #[cfg(test)]
         {
@@ -480,7 +480,7 @@ impl ClassicGroup {
         self.assignments_bytes = value.members.iter().map(|member| member.assignment.len()).sum();
         let protocol_type = value.protocol_type;
         for stored in value.members {
-            // What no coordinator writes must not stop the shard.
+            // No coordinator writes a duplicate member, but one must not panic the shard.
             let is_named = |name: &Str| self.instances.contains_key(name);
             if self.members.contains_key(&stored.member) || stored.instance.iter().any(is_named) {
                 continue;

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader says who gets what, and everybody fetches it.
+//! SyncGroup: the leader sends the assignments, and each member fetches its own.
 
 use super::{ClassicGroup, ClassicGroups, State, classic_group};
 use crate::group::api::Response;
@@ -25,8 +25,8 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        // A new one is about to be chosen. The member may come from the time when the group was a
-        // consumer group, in which everybody goes by a protocol of its own.
+        // The protocol is not checked, because a new one is about to be chosen. The member may date
+        // from when this was a consumer group, where each member has its own protocol.
         if self.state == State::PreparingRebalance {
             return Ok(());
         }
@@ -98,7 +98,7 @@ impl ClassicGroups<'_> {
         let mut value = group.to_value(step.now.time);
         let mut bytes = 0;
         for member in &mut value.members {
-            // Who is not named gets nothing.
+            // A member that the leader omits gets an empty assignment.
             let assignment = assignments.get(&member.member).copied();
             member.assignment = assignment.cloned().unwrap_or_default();
             bytes += member.assignment.len();
@@ -121,7 +121,7 @@ impl ClassicGroups<'_> {
         }
     }
 
-    /// An assignment that is too large is as good as none: all are to join again.
+    /// Rejects an assignment that is too large, and begins another rebalance.
     fn refuse_assignment(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();

@@ -1,7 +1,7 @@
 //! The server-side assignors: who should have which partition.
 //!
-//! Pure functions of a [`Problem`]. Both take time in proportion to members, subscriptions and
-//! partitions, give or take a logarithm; members that want the same are looked at as one class.
+//! Both are pure functions of a [`Problem`]. Their time is linear in members, subscriptions and
+//! partitions, up to a logarithm. Members with the same topics form one *class*.
 //!
 //! Invariant: members, classes and topics are named by their indexes in the problem, which stays as
 //! it is; so every such index is valid.
@@ -16,27 +16,27 @@ use super::partitions::Partitions;
 use purlin_base::protocol::Str;
 use purlin_base::types::TopicId;
 
-/// Members and topics to bring together.
+/// The input of an assignor: members, their subscriptions, and topics.
 #[derive(Debug, Default)]
 pub(super) struct Problem<'a> {
     /// The members.
     pub(super) members: Vec<Candidate<'a>>,
-    /// What members want: topics by index, ascending. No two classes are the same.
+    /// The distinct subscriptions, each as ascending indexes into `topics`.
     pub(super) classes: Vec<Vec<usize>>,
     /// The topics that exist and that somebody wants, with their partition counts, by id.
     pub(super) topics: Vec<(TopicId, i32)>,
 }
 
-/// One member.
+/// A member, as an assignor sees it.
 #[derive(Debug)]
 pub(super) struct Candidate<'a> {
     /// Its id.
     pub(super) id: &'a Str,
     /// Its static name, if it has one.
     pub(super) instance: Option<&'a Str>,
-    /// What it wants.
+    /// The member's subscription, as an index into `Problem::classes`.
     pub(super) class: usize,
-    /// What it should have had until now.
+    /// The member's previous target assignment.
     pub(super) held: &'a Partitions,
 }
 

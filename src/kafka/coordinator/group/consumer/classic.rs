@@ -1,8 +1,8 @@
-//! Members of the classic protocol in a group whose partitions the broker assigns: they join, sync,
-//! beat and leave as ever, and are told by REBALANCE_IN_PROGRESS when there is something new.
+//! Serves members of the classic protocol in a consumer group, where the broker assigns.
+//! REBALANCE_IN_PROGRESS tells them to join again for a new assignment.
 //!
-//! Their epoch is their generation. What they have in their hands they say in the subscription that
-//! comes with a join; what they get they read in the response to a sync.
+//! A member's epoch is its generation. It reports the partitions that it owns in the subscription
+//! of its JoinGroup, and receives its assignment in the SyncGroup response.
 
 use super::ConsumerGroups;
 use super::heartbeat::Entry;
@@ -42,8 +42,7 @@ struct Join {
 }
 
 impl ConsumerGroups<'_> {
-    /// Handles JoinGroup for a group in which the broker assigns. The request was checked as far as
-    /// that goes without the group.
+    /// Handles JoinGroup for a consumer group. The caller has made the checks that need no group.
     pub(in crate::group) fn join_consumer_group(
         &mut self,
         step: &mut Step<'_>,
@@ -57,7 +56,7 @@ impl ConsumerGroups<'_> {
             _ => None,
         };
         if let Some(generation) = epoch {
-            // Nobody is in it: it becomes what the first member makes of it.
+            // An empty group takes the protocol of its first member, so it becomes classic.
             self.forget_consumer_group(step, &name);
             let value = Some(ClassicGroupValue {
                 protocol_type: Str::from_static(CONSUMER),
@@ -86,7 +85,7 @@ impl ConsumerGroups<'_> {
         self.update_member(step, &name, &id, metadata, Some(&owned));
 
         let generation_id = self.table.consumer_member(&name, &id).map_or(0, Member::epoch);
-        // It has to ask for its assignment in time.
+        // The member must send SyncGroup within its rebalance timeout.
         self.start_session(step, &name, &id, request.session_timeout_ms);
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
         let timeout_ms = i64::from(request.rebalance_timeout_ms);
@@ -107,7 +106,7 @@ impl ConsumerGroups<'_> {
         }))
     }
 
-    /// All that can be said against a join; only MEMBER_ID_REQUIRED comes with an id.
+    /// Validates a JoinGroup. An error carries a member id only for MEMBER_ID_REQUIRED.
     fn check_join(
         &self,
         topics: &dyn Topics,
@@ -150,7 +149,7 @@ impl ConsumerGroups<'_> {
         };
         let owned = to_partitions(&subscription.owned, topics);
         if entry == Entry::New && !owned.is_empty() {
-            // It was put out, and does not know yet that its partitions are somebody else's.
+            // The member was removed, and does not know yet that it has lost its partitions.
             return Err(fail(ErrorCode::UnknownMemberId));
         }
         let metadata = metadata(caller, request, subscription, old);
@@ -185,14 +184,15 @@ impl ConsumerGroups<'_> {
             return Err(ErrorCode::IllegalGeneration);
         }
         let classic = member.metadata.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
-        // It may have joined while the group was classic, and chose another one than the first.
+        // The member may have joined while the group was classic and used a protocol other than its
+        // first.
         let is_own = |own: &&ClassicProtocol| {
             request.protocol_name.as_ref().is_none_or(|name| *name == own.name)
         };
         let is_other_type =
             request.protocol_type.as_ref().is_some_and(|protocol_type| *protocol_type != CONSUMER);
         let protocol = classic.protocols.iter().find(is_own).filter(|_| !is_other_type);
-        // Of members that the group took over it may know one protocol only. They will join again.
+        // Only one protocol may be known of a migrated member, so one that is behind must rejoin.
         let is_behind = group_epoch > member.epoch();
         let unknown = match is_behind {
             true => ErrorCode::RebalanceInProgress,
@@ -201,7 +201,8 @@ impl ConsumerGroups<'_> {
         let protocol = protocol.ok_or(unknown)?;
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
         let timeout_ms = member.metadata.rebalance_timeout_ms;
-        // One that has to give up partitions first hears which: the next join comes by itself.
+        // A revoking member gets its assignment, to learn what to give up. It then rejoins by
+        // itself.
         if is_behind && !member.is_revoking() {
             self.timers.set(timer, step.now.monotonic_ms + i64::from(timeout_ms));
             return Err(ErrorCode::RebalanceInProgress);
@@ -305,8 +306,8 @@ impl ConsumerGroups<'_> {
         })
     }
 
-    /// Who leaves: an operator may remove a member of either protocol, and name a static one
-    /// without its id.
+    /// Resolves the id of a leaving member. An operator may remove a member of either protocol, and
+    /// may identify a static one by its instance id alone.
     fn leaving_member(
         &self,
         name: &Str,
@@ -376,7 +377,7 @@ impl ConsumerGroup {
     }
 }
 
-/// What a member of the classic protocol wants.
+/// Builds the stored metadata of a classic member from its JoinGroup.
 fn metadata(
     caller: &Caller,
     request: &JoinGroupRequest,

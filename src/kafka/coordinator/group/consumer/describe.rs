@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe, and what else is reported of a group.
+//! Builds the response to ConsumerGroupDescribe.
 
 use super::ConsumerGroups;
 use super::member::Member;

@@ -38,7 +38,7 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// How somebody comes into a group.
+/// How the sender of a join or a heartbeat relates to the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Entry {
     /// As a member that the group knows.
@@ -120,8 +120,7 @@ impl ConsumerGroups<'_> {
         let session_ms = self.config.consumer_session_ms(step.topics, &name);
         self.start_session(step, &name, &id, session_ms);
 
-        // A member that says everything wants to hear everything: it is new, or has missed a
-        // response.
+        // A full heartbeat gets the assignment, because its sender is new or has missed a response.
         let is_full = joins
             || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
@@ -219,8 +218,8 @@ impl ConsumerGroups<'_> {
     }
 }
 
-/// What can be said against a heartbeat without looking at its group: the rules of Kafka's
-/// `GroupCoordinatorService`. Clients give up on INVALID_REQUEST.
+/// Makes the checks of a heartbeat that need no group, as Kafka's `GroupCoordinatorService` does.
+/// Clients treat INVALID_REQUEST as fatal.
 fn check(
     version: i16,
     request: &ConsumerGroupHeartbeatRequest,
@@ -260,7 +259,7 @@ fn check(
     Ok(())
 }
 
-/// What the member wants from now on; nothing if that is what it wanted before.
+/// Merges a heartbeat into the member's metadata. Returns `None` if nothing changes.
 fn new_metadata(
     old: Option<&Member>,
     caller: &Caller,
@@ -310,7 +309,8 @@ fn new_metadata(
 }
 
 impl ConsumerGroup {
-    /// Whether, and as whom, a member may go on with what its heartbeat says.
+    /// Checks a heartbeat's identity and epoch, and says if its member is known, new or a
+    /// replacement.
     fn admit(
         &self,
         id: &Str,
@@ -353,8 +353,8 @@ impl ConsumerGroup {
 impl Member {
     /// Whether a member may go on from the epoch that it names.
     ///
-    /// One that did not get its last response still names the epoch before. It may go on if it has
-    /// nothing that it should not have. One that begins anew has nothing.
+    /// A member that missed its last response still sends the previous epoch, which is accepted if
+    /// it owns only assigned partitions. A member that joins again owns none.
     fn check_heartbeat(&self, epoch: i32, owned: Option<&Partitions>) -> Result<(), ErrorCode> {
         let Some(current) = &self.current else {
             return if epoch == EPOCH_JOIN { Ok(()) } else { Err(ErrorCode::FencedMemberEpoch) };

@@ -1,4 +1,4 @@
-//! One member of a consumer group: what it wants, what it should have, what it has.
+//! A member of a consumer group: its subscription, target assignment and current assignment.
 
 use super::partitions::{Partition, Partitions, from_record, to_record};
 use crate::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
@@ -19,18 +19,18 @@ pub(super) enum State {
     Revoking,
     /// It waits for partitions that others have not given up yet.
     Waiting,
-    /// Something that a newer release wrote.
+    /// A state that a newer release wrote and this one does not know.
     Unknown,
 }
 
-/// What a member has.
+/// A member's current assignment and epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Current {
     /// Its epoch; 0 before the first assignment, [`EPOCH_AWAY`] while a static member is away.
     pub(super) epoch: i32,
     /// The epoch before that: a member that did not get the last response still names this one.
     pub(super) previous_epoch: i32,
-    /// Where it is on its way.
+    /// The progress of its reconciliation.
     pub(super) state: State,
     /// What it has been given and may keep.
     pub(super) assigned: Partitions,
@@ -94,7 +94,7 @@ impl Current {
         }
     }
 
-    /// All that the member may have in its hands.
+    /// The partitions that the member may still own: assigned ones, and those being revoked.
     pub(super) fn held(&self) -> impl Iterator<Item = &Partition> {
         self.assigned.iter().chain(&self.revoking)
     }
@@ -103,11 +103,11 @@ impl Current {
 /// One member. Each part is a record of its own, and they may come in any order.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Member {
-    /// What it is and what it wants.
+    /// The member's identity and subscription.
     pub(super) metadata: MemberValue,
-    /// What it should have; nothing before the first assignment.
+    /// The target assignment, or `None` before the first one.
     pub(super) target: Option<Partitions>,
-    /// What it has; nothing before its first response.
+    /// The current assignment, or `None` before the member's first response.
     pub(super) current: Option<Current>,
     /// Whether a record of [`Self::metadata`] is there.
     pub(super) is_known: bool,

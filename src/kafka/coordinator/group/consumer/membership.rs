@@ -1,5 +1,5 @@
-//! Changes of one member: what it wants, what it has, whether it is there at all. Members of both
-//! protocols go through here.
+//! Changes the subscription, assignment and membership of one member of a consumer group. Members
+//! of both protocols use this code.
 
 use super::ConsumerGroups;
 use super::member::{Current, EPOCH_AWAY, State};
@@ -16,8 +16,8 @@ use purlin_base::types::TopicId;
 use std::collections::BTreeSet;
 
 impl ConsumerGroups<'_> {
-    /// Takes note of what a member wants, if that is new, and of what it has; then brings the group
-    /// and the member as far as possible. Gives whether the member has been given other partitions.
+    /// Stores a member's new metadata, if any, updates the group's target, and reconciles the
+    /// member. Returns whether its assignment changed.
     pub(super) fn update_member(
         &mut self,
         step: &mut Step<'_>,
@@ -161,8 +161,7 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Puts a new member in the place of one with the same static name: it gets what that one had, and
-    /// has nothing of it in its hands yet.
+    /// Replaces a static member with its next instance, which inherits its assignment at epoch 0.
     pub(super) fn replace_member(
         &mut self,
         step: &mut Step<'_>,
@@ -203,7 +202,7 @@ impl ConsumerGroups<'_> {
         self.after_members_left(step, group);
     }
 
-    /// Lets the others have what members had that are gone.
+    /// Raises the group epoch after members left, so that their partitions are reassigned.
     fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
         self.drop_unused_patterns(step, name);
         let Some(group) = self.table.consumer_group_mut(name) else { return };
@@ -214,13 +213,13 @@ impl ConsumerGroups<'_> {
         let hash = if emptied { 0 } else { group.metadata_hash };
         let epoch = group.epoch.saturating_add(1);
         self.write_epoch(step, name, epoch, hash);
-        // The last target of an empty group tells since when nobody is there.
+        // The time of an empty group's last target records when it became empty.
         if emptied {
             self.write_target_epoch(step, name, epoch);
         }
     }
 
-    /// Takes back a member's records, and its timers.
+    /// Writes tombstones for a member's records, and clears its timers.
     pub(super) fn forget_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         let group = name.clone();
         let member = id.clone();
@@ -241,7 +240,7 @@ impl ConsumerGroups<'_> {
         self.timers.clear(&Timer::Session { group, member });
     }
 
-    /// Gives a member a whole session from now on.
+    /// Starts or restarts a member's session timeout.
     pub(super) fn start_session(
         &mut self,
         step: &Step<'_>,
@@ -253,7 +252,7 @@ impl ConsumerGroups<'_> {
         self.timers.set(timer, step.now.monotonic_ms + i64::from(timeout_ms));
     }
 
-    /// A member was silent for too long.
+    /// Removes a member whose session has timed out.
     pub(in crate::group) fn consumer_session_ended(
         &mut self,
         step: &mut Step<'_>,
@@ -265,7 +264,7 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// A member did not give up its partitions in time, or, if it speaks the classic protocol, did not
+    /// Removes a member that did not revoke its partitions in time, or a classic one that did not
     /// join or sync in time.
     pub(in crate::group) fn consumer_rebalance_timed_out(
         &mut self,

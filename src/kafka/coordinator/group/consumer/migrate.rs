@@ -1,10 +1,11 @@
-//! From classic to consumer groups and back, while members are in them (KIP-848,
+//! Converts classic groups to consumer groups and back, while they have members (KIP-848,
 //! `group.consumer.migration.policy`).
 //!
-//! Invariant: what a member may have in its hands stays its own on the way, whatever the group was
-//! doing: its last assignment, and what it said to have when it joined last. Epochs go on where
-//! generations were, and the reverse, even while nobody is in the group: a late commit of a member that
-//! was put out must not pass for one of its successor.
+//! Invariants:
+//! - A member keeps every partition that it may own: its last assignment, and those that it
+//!   reported when it last joined.
+//! - Epochs continue from generations and the reverse, even in an empty group, so that a late
+//!   commit of a removed member cannot pass for one of its successor.
 
 use super::ConsumerGroups;
 use super::classic::{to_assignment, to_partitions};
@@ -37,8 +38,8 @@ struct Migrant {
 }
 
 impl ConsumerGroups<'_> {
-    /// Lets members of the new protocol into a group, whatever it has been. Nothing happens if it
-    /// does not exist.
+    /// Converts a classic group so that members of the new protocol can join, or refuses to. Does
+    /// nothing if the group is absent or not classic.
     pub(super) fn open_to_consumers(
         &mut self,
         step: &mut Step<'_>,
@@ -103,6 +104,7 @@ impl ConsumerGroups<'_> {
         self.timers.clear(&Timer::Sync { group: name.clone() });
     }
 
+    /// Writes the records of the consumer group that continues a classic one.
     fn take_in(
         &mut self,
         step: &mut Step<'_>,
@@ -122,11 +124,12 @@ impl ConsumerGroups<'_> {
         }
         let value = Some(TargetValue { epoch: generation, ..Default::default() });
         self.table.write(step, &Record::Target { group: name.clone(), value });
-        // The member that opened the group counts the epoch up: everybody will be assigned anew.
+        // The joining member that caused the conversion raises the epoch, which reassigns all.
         self.write_epoch(step, name, generation, 0);
     }
 
-    /// Makes the group classic, if all its members are, except one that is `leaving`. Returns whether it did.
+    /// Makes the group classic, if all its members are, except one that is `leaving`. Returns
+    /// whether it did.
     pub(super) fn make_classic(
         &mut self,
         step: &mut Step<'_>,
@@ -157,7 +160,7 @@ impl ConsumerGroups<'_> {
         true
     }
 
-    /// Takes back all records of a consumer group, and its timers.
+    /// Writes tombstones for all records of a consumer group, and clears its timers.
     pub(in crate::group) fn forget_consumer_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         let members: Vec<Str> = group.members.keys().cloned().collect();
@@ -181,8 +184,8 @@ fn has_user_data(member: &ClassicMember) -> bool {
         .is_some_and(|(_, assignment)| assignment.user_data.is_some_and(|data| !data.is_empty()))
 }
 
-/// The members of a classic group as the consumer group will have them; nothing if one of them says
-/// what we do not understand. Those that were in no generation yet have nothing, and join anew.
+/// Converts the members of a classic group, or returns `None` if one's metadata cannot be parsed.
+/// Members that were in no generation yet are left out, and join anew.
 fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>> {
     let members = group.members().iter().filter(|(_, member)| !member.is_new);
     let migrants = members.map(|(id, member)| {

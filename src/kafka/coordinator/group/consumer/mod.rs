@@ -1,8 +1,9 @@
 //! Consumer groups whose partitions the broker assigns (KIP-848), and groups on their way between
 //! the two protocols.
 //!
-//! A change of members, subscriptions or topics counts the group epoch up. The next heartbeat makes a
-//! target assignment for it, and with each of its heartbeats a member is brought closer to its target.
+//! A change of members, subscriptions or topics counts the group epoch up. The next heartbeat makes
+//! a target assignment for it, and with each of its heartbeats a member is brought closer to its
+//! target.
 //!
 //! Invariants:
 //! - A partition is given to a member only when no other member may still have it.

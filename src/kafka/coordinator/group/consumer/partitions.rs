@@ -24,7 +24,7 @@ pub(super) fn by_topic(partitions: &Partitions) -> Vec<(TopicId, Vec<PartitionIn
     topics
 }
 
-/// As records have them.
+/// Converts partitions to their form in records.
 pub(super) fn to_record(partitions: &Partitions) -> Vec<TopicPartitions> {
     let topics = by_topic(partitions).into_iter();
     topics
@@ -32,14 +32,14 @@ pub(super) fn to_record(partitions: &Partitions) -> Vec<TopicPartitions> {
         .collect()
 }
 
-/// From a record.
+/// Reads partitions from their form in records.
 pub(super) fn from_record(topics: &[TopicPartitions]) -> Partitions {
     let partitions =
         topics.iter().flat_map(|entry| entry.partitions.iter().map(|index| (entry.topic, *index)));
     partitions.collect_tree()
 }
 
-/// As heartbeats have them.
+/// Converts partitions to their form in heartbeats.
 pub(super) fn to_wire(partitions: &Partitions) -> Vec<AssignedTopicPartitions> {
     let topics = by_topic(partitions).into_iter();
     topics
@@ -51,7 +51,7 @@ pub(super) fn to_wire(partitions: &Partitions) -> Vec<AssignedTopicPartitions> {
         .collect()
 }
 
-/// From a heartbeat.
+/// Reads partitions from their form in heartbeats.
 pub(super) fn from_wire(topics: &[AssignedTopicPartitions]) -> Partitions {
     let partitions = topics
         .iter()

@@ -1,4 +1,4 @@
-//! Looks up what the patterns of a group stand for, some names at a time.
+//! Resolves a group's subscription patterns to topic names, in steps of bounded work.
 
 use super::ConsumerGroups;
 use super::scan::{Scan, Search};
@@ -12,7 +12,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use std::collections::BTreeSet;
 
-/// Milliseconds between two such steps: nobody else in the shard is served during one.
+/// The pause between two steps of a scan, in which the shard serves other requests.
 const GROUP_PATTERN_PAUSE_MS: i64 = 10;
 /// Milliseconds that changes of topics are gathered for before patterns are looked up again.
 const GROUP_PATTERN_DELAY_MS: i64 = 500;
@@ -25,15 +25,16 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroups<'_> {
-    /// Looks up again what the group's patterns stand for: a part of it, when there are many topics.
+    /// Looks up again what the group's patterns stand for: a part of it, when there are many
+    /// topics.
     pub(in crate::group) fn refresh_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         if self.look_up_patterns(step, name) {
             self.bump_epoch(step, name);
         }
     }
 
-    /// Begins to look up patterns that are new to the group, which mostly ends right away. The caller
-    /// counts the group's epoch up.
+    /// Begins to look up patterns that are new to the group, which mostly ends right away. The
+    /// caller counts the group's epoch up.
     pub(super) fn look_up_new_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         if !group.wanted_patterns().iter().all(|pattern| group.patterns.contains_key(pattern)) {
@@ -41,7 +42,7 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Looks at some names, or all. Gives whether some pattern stands for other topics than before.
+    /// Runs one step of the scan. Returns whether the topics of any pattern changed.
     fn look_up_patterns(&mut self, step: &mut Step<'_>, name: &Str) -> bool {
         let Some(group) = self.table.consumer_group_mut(name) else { return false };
         let scan = match group.scan.take() {
@@ -87,7 +88,7 @@ impl ConsumerGroups<'_> {
         !changed.is_empty()
     }
 
-    /// Takes back what patterns stand for that no member has any more.
+    /// Writes tombstones for the patterns that no member subscribes to any more.
     pub(super) fn drop_unused_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.table.consumer_group_mut(name) else { return };
         if group.patterns.is_empty() {
@@ -100,15 +101,15 @@ impl ConsumerGroups<'_> {
         }
     }
 
-    /// Takes note of topics that came, went or grew: groups that read them are assigned anew with the
-    /// next heartbeat, and patterns are looked up soon.
+    /// Takes note of topics that came, went or grew: groups that read them are assigned anew with
+    /// the next heartbeat, and patterns are looked up soon.
     pub(in crate::group) fn consumer_topics_changed(
         &mut self,
         step: &mut Step<'_>,
         change: &TopicsChange,
     ) {
-        // More names than this are not looked up in each group: it costs a group little to look at
-        // its own topics once.
+        // If more topics than this changed, every group is marked stale, which is cheaper than
+        // checking each name against each group.
         const NAMES_MAX: usize = 16;
         let deleted = change.deleted.iter().map(|(name, _)| name);
         let names: Vec<&Str> = change.changed.iter().chain(deleted).take(NAMES_MAX + 1).collect();

@@ -1,7 +1,7 @@
 //! Translates RE2's syntax, as Kafka's RE2/J reads it, into that of our engine.
 //!
-//! Groups and operators are alike in both, and are left for the engine to check. Escapes, classes and
-//! braces differ, so they are parsed here. A class keeps only its ASCII members.
+//! Groups and operators are alike in both, and are left for the engine to check. Escapes, classes
+//! and braces differ, so they are parsed here. A class keeps only its ASCII members.
 
 /// A class without members.
 const NOTHING: &str = r"[^\x00-\xFF]";
@@ -180,7 +180,8 @@ fn is_count(text: &str) -> bool {
     rest.starts_with('}') && is_number(least) && (most.is_empty() || is_number(most))
 }
 
-/// The text after `(?P<name>` or `(?<name>`. The engine would refuse a name that begins with a digit.
+/// The text after `(?P<name>` or `(?<name>`. The engine would refuse a name that begins with a
+/// digit.
 fn after_group_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("(?P<").or_else(|| text.strip_prefix("(?<"))?;
     let rest =

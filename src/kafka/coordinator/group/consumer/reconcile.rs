@@ -7,12 +7,11 @@ use super::partitions::{Partition, Partitions};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 
-/// What a member has after it was heard of.
+/// Computes a member's next assignment after a heartbeat or a join.
 ///
-/// `owned` is what it says to have in its hands; nothing means that this has not changed since it
-/// said so last, and so that it has given up nothing. `is_held` says whether another member may have a
-/// partition. Gives nothing when a newer release left the member in a state that we do not know: it
-/// has to come back with empty hands.
+/// `owned` is what the member reports to own. `None` means unchanged, so it has revoked nothing.
+/// `is_held` says whether another member may own a partition. Returns `None` if a newer release
+/// left the member in an unknown state, until it reports that it owns nothing.
 pub(super) fn reconcile(
     current: &Current,
     target_epoch: i32,

@@ -1,7 +1,8 @@
 //! Repeats a member's assignment until the member reports that it has it.
 //!
-//! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat that
-//! timed out again as it was, also to a new coordinator, and would then never learn of the change.
+//! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat
+//! that timed out again as it was, also to a new coordinator, and would then never learn of the
+//! change.
 
 use crate::group::memory::free_if_empty;
 use purlin_base::protocol::Str;
@@ -23,15 +24,16 @@ enum AssignmentStatus {
     AwaitedSince(i64),
 }
 
-/// Which members have confirmed their assignments. A coordinator that has just loaded knows of none.
+/// Which members have confirmed their assignments. A coordinator that has just loaded knows of
+/// none.
 #[derive(Debug, Default)]
 pub(super) struct Reminders {
     by_member: BTreeMap<Str, AssignmentStatus>,
 }
 
 impl Reminders {
-    /// Notes a heartbeat. Returns whether its response should repeat the assignment, which it does at
-    /// most once in `pause_ms`.
+    /// Notes a heartbeat. Returns whether its response should repeat the assignment, which it does
+    /// at most once in `pause_ms`.
     pub(super) fn is_due(
         &mut self,
         member: &Str,

@@ -28,8 +28,8 @@ impl GroupTable {
         }
     }
 
-    /// The consumer group that a record is about. A record that takes something back needs no group; any
-    /// other one makes it: what was there of another kind was taken back before, or only held offsets.
+    /// Finds the consumer group of a record. A record with a value creates the group, and a
+    /// tombstone does not. A group of another kind was removed earlier, or held only offsets.
     fn replayed_group(&mut self, group: &Str, has_value: bool) -> Option<&mut ConsumerGroup> {
         if has_value && !matches!(self.groups.get(group), Some(Group::Consumer(_))) {
             self.replay_classic_group(group.clone(), None);

@@ -13,8 +13,8 @@ const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The work of compiling a pattern, for each byte of its text and each of its states.
 const COMPILING_WORK: usize = 20;
 
-/// A look at the names of all topics, under way. It takes the patterns in turn, so that neither its
-/// memory nor the work for one name grows with their number.
+/// A scan of all topic names that is in progress. It takes the patterns in turn, so that neither
+/// its memory nor the work for one name grows with their number.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) searches: Vec<Search>,
@@ -46,7 +46,7 @@ impl Scan {
         Self { searches, completed: 0, interrupted: None, bytes: 0, is_outdated: false }
     }
 
-    /// Looks at some more names. Gives whether these were the last.
+    /// Matches more names, up to the work limit of a step. Returns whether the scan is complete.
     pub(super) fn go_on(&mut self, topics: &dyn Topics) -> bool {
         let mut work = 0;
         while let Some(search) = self.searches.get_mut(self.completed) {
@@ -56,7 +56,7 @@ impl Scan {
             let (pattern, after) = self.interrupted.take().unzip();
             let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text).map(Box::new))
             else {
-                // A newer release may have let in a text that is no pattern to us.
+                // A newer release may have accepted a pattern that this one cannot compile.
                 self.completed += 1;
                 continue;
             };

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - Only replayed records change what is stored.
-//! - Records of one group may come in any order that compaction leaves: each is kept for itself, and
-//!   what follows from several is counted anew with each.
+//! - Records of one group may come in any order that compaction leaves: each is kept for itself,
+//!   and what follows from several is counted anew with each.
 
 use super::member::{Current, Member, State, metadata_bytes};
 use super::partitions::{Partition, Partitions};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 pub(in crate::group) struct ConsumerGroup {
     /// Counts the changes of members, subscriptions and topics.
     pub(super) epoch: i32,
-    /// Stands for the topics that the group reads, as they were at [`Self::epoch`].
+    /// The hash of the subscribed topics, as they were at [`Self::epoch`].
     pub(super) metadata_hash: i64,
     /// The epoch that the members' targets were made for.
     pub(super) target_epoch: i32,
@@ -38,8 +38,8 @@ pub(in crate::group) struct ConsumerGroup {
     // What follows from the above.
     /// The member of each static name.
     pub(super) statics: BTreeMap<Str, Str>,
-    /// How many members may have a partition. More than one only where classic members brought it
-    /// with them.
+    /// How many members may own each partition. It exceeds one only for partitions that members
+    /// brought from a classic group.
     holders: BTreeMap<Partition, u32>,
     /// How many members name a topic.
     topics: BTreeMap<Str, u32>,
@@ -49,7 +49,7 @@ pub(in crate::group) struct ConsumerGroup {
     // What is not stored.
     /// Whether topics may have changed since the hash was made.
     pub(super) is_stale: bool,
-    /// The look at all topics that is under way for the group's patterns.
+    /// The scan for the group's patterns that is in progress.
     pub(super) scan: Option<Scan>,
     /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
@@ -141,9 +141,8 @@ impl ConsumerGroup {
             })
     }
 
-    /// Since when nobody reads those topics that no member wants: since the group is empty. As long as
-    /// there are members, nobody knows (`TimestampMs::NONE`), and an offset is kept for its time after
-    /// it was committed, as in Kafka.
+    /// The time from which offsets of unsubscribed topics expire: when the group became empty. With
+    /// members it is `TimestampMs::NONE`, and the commit time counts, as in Kafka.
     pub(in crate::group) fn unread_since(&self) -> Option<TimestampMs> {
         Some(if self.is_empty() { self.target_time } else { TimestampMs::NONE })
     }

@@ -47,7 +47,8 @@ impl ConsumerGroup {
             let assignors = self.members.values().map(|member| member.metadata.assignor.as_deref());
             assignors.filter(|assignor| *assignor == Some(name)).count()
         };
-        // Of equals the last would win, and the first is the default.
+        // The order is reversed because `max_by_key` takes the last of a tie, and the first is the
+        // default.
         let names = config.consumer_assignors.iter().rev();
         names.max_by_key(|name| votes(name)).map_or("uniform", String::as_str)
     }
@@ -68,7 +69,7 @@ impl ConsumerGroup {
                 metadata.topics.iter().chain(of_pattern).filter_map(topic_index).collect_tree();
             wanted.into_iter().collect::<Vec<_>>()
         };
-        // Most members want the same, in the same words.
+        // Most members have identical subscriptions, so each distinct one is resolved once.
         let mut by_words: BTreeMap<(&[Str], Option<&Str>), usize> = BTreeMap::new();
         let mut classes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         let nothing = Partitions::new();

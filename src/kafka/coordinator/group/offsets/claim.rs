@@ -1,11 +1,12 @@
 //! Which commits a member of a consumer group or a streams group may make (KIP-1251).
 //!
-//! A heartbeat raises the member's epoch while its commits are in flight, so an older epoch is valid
-//! for partitions that the member has held since. The epoch cannot tell such a commit from one that
-//! the network has delayed, so two more rules protect the offsets:
+//! A heartbeat raises the member's epoch while its commits are in flight, so an older epoch is
+//! valid for partitions that the member has held since. The epoch cannot tell such a commit from
+//! one that the network has delayed, so two more rules protect the offsets:
 //!
 //! - Only the current epoch moves an offset back.
-//! - After such a rewind, the partition counts as held since that epoch, which refuses older commits.
+//! - After such a rewind, the partition counts as held since that epoch, which refuses older
+//!   commits.
 
 use super::{Offsets, may_be_same};
 use crate::group::record::OffsetKey;
@@ -61,8 +62,8 @@ impl<'a> Claim<'a> {
         self.epoch
     }
 
-    /// Whether a member that is at `member_epoch` may make this commit. `held_since` gives the epoch
-    /// in which it got a partition, if it still holds it.
+    /// Whether a member that is at `member_epoch` may make this commit. `held_since` gives the
+    /// epoch in which it got a partition, if it still holds it.
     pub(in crate::group) fn is_valid(
         &self,
         member_epoch: i32,

@@ -45,7 +45,7 @@ impl Groups {
                 false => step.topics.by_name(&topic.name),
             })
             .collect();
-        // A topic that does not exist says so whatever the group has to say.
+        // An unknown topic gets its own error, which takes precedence over the group's.
         let group_error = match topics.iter().any(Option::is_some) {
             true if record_bytes(&request, &topics) > GROUP_COMMIT_BYTES_MAX => {
                 Some(ErrorCode::InvalidCommitOffsetSize)
@@ -123,7 +123,7 @@ impl Groups {
         match self.table.groups.get_mut(&request.group_id) {
             Some(Group::Classic(group)) => {
                 group.check_commit(member_id, instance, *epoch)?;
-                // Who commits is alive.
+                // A commit also counts as a heartbeat.
                 self.classic().refresh_classic_session(step, &request.group_id, member_id);
                 Ok(())
             }
@@ -268,12 +268,12 @@ struct Commit {
     committer: Committer,
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,
-    /// From a member of a mirror's source.
+    /// Whether the commit comes from a member that arrives from a mirror's source.
     is_arrival: bool,
 }
 
-/// Bytes of the records that a request would make, at most: a short row names its group and topic
-/// again there.
+/// An upper bound of the bytes of a request's records. Each record repeats the group and topic
+/// names, so they can be much larger than the request.
 fn record_bytes(request: &OffsetCommitRequest, topics: &[Option<Topic>]) -> usize {
     const RECORD_BYTES: usize = 96;
     let row_bytes = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {

@@ -13,7 +13,7 @@ use purlin_base::protocol::messages::offset_delete::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::PartitionIndex;
 
-/// Bytes of a record that takes an offset back, at most, besides its names.
+/// The most bytes of an offset's tombstone, apart from its group and topic names.
 const RECORD_BYTES: usize = 32;
 
 impl GroupTable {
@@ -72,8 +72,7 @@ impl GroupTable {
         self.groups.get(group).is_some_and(|group| group.is_subscribed(topic))
     }
 
-    /// Takes back the offsets of a group that is being deleted. Gives whether that was all; if not,
-    /// the rest is left to another step.
+    /// Writes tombstones for a deleted group's offsets. Returns false if some need another step.
     pub(in crate::group) fn forget_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
         while !step.is_full() {
             let Some((topic, partition)) = self.offsets.first_offset(group) else { return true };
@@ -82,7 +81,7 @@ impl GroupTable {
         self.offsets.first_offset(group).is_none()
     }
 
-    /// Takes back one offset, if it is there.
+    /// Writes a tombstone for one offset, if it is committed or pending.
     pub(super) fn forget_offset(
         &mut self,
         step: &mut Step<'_>,

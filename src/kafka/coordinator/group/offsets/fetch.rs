@@ -21,7 +21,7 @@ use purlin_base::protocol::messages::offset_fetch::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
-/// Bytes that clients left with their offsets, in one response to OffsetFetch for one group.
+/// The most bytes of commit metadata in one group's OffsetFetch response.
 const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Bytes of offsets that an export reads under a shard's lock at a time.
@@ -43,7 +43,7 @@ pub struct TopicOffsets {
 }
 
 impl Groups {
-    /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
+    /// Appends the offsets of whole topics to `all`, until `budget` (in partitions) is used up.
     pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
         for (group, topic, partition, committed) in self.table.offsets.store.rows() {
             if committed.offset < Offset::ZERO {
@@ -73,7 +73,7 @@ impl Groups {
         }
     }
 
-    /// About what a response with all offsets of the group holds.
+    /// Estimates the size of a response with all offsets of the group.
     pub(crate) fn offsets_size(&self, group: &str) -> Size {
         let offsets = self.table.offsets.store.of_group(group, None);
         offsets.map(|(_, _, committed)| Size { rows: 1, bytes: committed.metadata_bytes() }).sum()
@@ -92,8 +92,8 @@ impl Groups {
         stored.map(Committed::metadata_bytes).sum()
     }
 
-    /// Returns one page of all offsets, without those of open transactions. Pages keep the time under
-    /// the shard's lock short.
+    /// Returns one page of all offsets, without those of open transactions. Pages keep the time
+    /// under the shard's lock short.
     pub(crate) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
         let mut page = OffsetsPage::default();
         let mut bytes = 0;
@@ -163,7 +163,8 @@ impl GroupTable {
         })
     }
 
-    /// Whether the caller is what it says it is. Only members of consumer and streams groups say so.
+    /// Checks the caller's member id and epoch. Only members of consumer and streams groups send
+    /// them.
     fn check_fetch(&self, group: &OffsetFetchGroup) -> Result<(), ErrorCode> {
         match (self.groups.get(&group.group_id), &group.member_id) {
             (_, None) if group.member_epoch < 0 => Ok(()),
@@ -179,7 +180,8 @@ impl GroupTable {
 }
 
 impl Offsets {
-    /// Says of each partition what was deleted unread. Only its leader knows the age.
+    /// Tags each partition with its count of offsets that were deleted unread. The age is left out,
+    /// because only the partition's leader knows it.
     fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
         let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
         for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
@@ -275,7 +277,7 @@ impl Offsets {
     }
 }
 
-/// How much a response may still hold of what clients left with their offsets.
+/// The bytes of commit metadata that a response may still hold.
 struct MetadataBudget(usize);
 
 impl Default for MetadataBudget {

@@ -19,11 +19,11 @@ use std::collections::BTreeSet;
 /// Which of a group's offsets a mirror may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyMode {
-    /// Also those of a topic that the group reads here, or has committed in.
+    /// Writes all offsets, even in a topic that the group reads or has committed in here.
     Override,
-    /// Those of the other topics.
+    /// Writes only in topics that the group neither reads nor has committed in here.
     Follow,
-    /// The same, but it adds none, because it may have been deleted here on purpose.
+    /// As `Follow`, but adds no missing offset, because it may have been deleted here on purpose.
     Refresh,
 }
 
@@ -35,7 +35,8 @@ pub enum GroupType {
     Streams,
 }
 
-/// An arriving member may have read records at the source that were not copied, whose offsets other records have here.
+/// The offset to store for a member that arrives from a mirror's source, capped where the copy
+/// ended. Beyond that fork, the same offsets hold different records here.
 pub(super) fn arriving_offset(
     topics: &dyn Topics,
     topic: &Topic,
@@ -76,7 +77,8 @@ impl super::Offsets {
         origins.max().unwrap_or(Origin::Local)
     }
 
-    /// Whether a member of the source's group may commit this. It must not undo another member's progress.
+    /// Whether a member of the source's group may commit this. It must not undo another member's
+    /// progress.
     pub(super) fn awaits(
         &self,
         topics: &dyn Topics,
@@ -122,7 +124,8 @@ impl Groups {
             .collect_tree();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
             let stored = self.table.offsets.store.get(group, &topic, partition);
-            // Written again in time, so that it does not expire while the source keeps it.
+            // An unchanged offset is rewritten after an eighth of the retention, so that it does
+            // not expire while the source keeps it.
             let is_current = stored.is_some_and(|commit| {
                 commit.author() == Author::Mirror
                     && (commit.offset, commit.topic_id()) == (offset, topic_id)

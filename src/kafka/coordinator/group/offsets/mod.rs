@@ -1,12 +1,12 @@
 //! Committed offsets: kept, fetched, deleted, expired.
 //!
-//! A group need not have members for it: a consumer that reads what it likes may commit, too, and
-//! its first commit makes the group.
+//! A group needs no members to have offsets: a consumer that assigns its own partitions may commit
+//! too, and its first commit creates the group.
 //!
 //! Invariants:
-//! - What was acknowledged is there until somebody takes it back, or nobody has wanted it for the
-//!   time of retention.
-//! - An offset belongs to one topic by id: a topic of the same name that was made later begins anew.
+//! - An acknowledged offset stays until it is deleted, or has been unused for the retention time.
+//! - An offset belongs to one topic by id: a topic of the same name that was made later begins
+//!   anew.
 //!
 //! | where | what |
 //! |---|---|
@@ -66,8 +66,8 @@ impl Offsets {
         self.store.bytes() + self.pending.bytes()
     }
 
-    /// The bytes that a commit adds. Short metadata may vary for free, unless memory is exhausted and
-    /// the group has no members.
+    /// The bytes that a commit adds. Short metadata may vary for free, unless memory is exhausted
+    /// and the group has no members.
     pub(super) fn growth(
         &self,
         group: &str,
@@ -154,7 +154,7 @@ fn may_be_same(one: TopicId, other: TopicId) -> bool {
     one == other || one.is_zero() || other.is_zero()
 }
 
-/// What is wrong with a topic that nobody knows: it was named by id or by name.
+/// The error code for an unknown topic, which depends on whether it was named by id or by name.
 fn no_topic(is_by_id: bool) -> ErrorCode {
     if is_by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }
 }

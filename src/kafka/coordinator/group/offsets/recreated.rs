@@ -1,11 +1,11 @@
 //! Commits that name a topic, but hold a position in a deleted topic of that name.
 //!
-//! Such a commit is refused, since the group would skip records of the new topic. A group without an
-//! offset there also gets offset 0, because after a restart it could otherwise begin at the end.
+//! Such a commit is refused, since the group would skip records of the new topic. A group without
+//! an offset there also gets offset 0, because after a restart it could otherwise begin at the end.
 //!
-//! The commit's leader epoch gives it away, unless that is 0: some clients send 0 when they know no
-//! epoch, and records that were restored from a tier have it too. So epoch 0 counts as old only while
-//! it continues what a running group had committed in the deleted topic.
+//! Such a commit is recognised by its leader epoch, unless that is 0: some clients send 0 when they
+//! know no epoch, and records that were restored from a tier have it too. So epoch 0 counts as old
+//! only while it continues what a running group had committed in the deleted topic.
 
 use super::store::Committed;
 use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
@@ -86,8 +86,8 @@ impl Recreated {
         self.0.retain(|_, last| now.monotonic_ms < last.until_ms);
     }
 
-    /// A lower offset shows that the group has moved on to the new topic. So does a client that has
-    /// acted on a refusal, which sends it back to the committed offset.
+    /// Whether a commit continues the last position in the deleted topic. It does not if its offset
+    /// is lower, or if the client has reacted to a refusal by returning to the committed offset.
     fn is_continued_by(
         &mut self,
         now: Now,
@@ -119,8 +119,9 @@ impl Offsets {
         key: &OffsetKey,
         value: &OffsetValue,
     ) -> bool {
-        // Saved offsets hold in a restored topic. A running member may have read another one of
-        // this name, which a client created between the deletion and the restore.
+        // Saved offsets are valid in a restored topic. Members are not exempt, because they may
+        // have read a topic of this name that a client created between the deletion and the
+        // restore.
         let restored_end = || step.topics.restored_end(value.topic_id, key.partition);
         if committer == Committer::Outsider && restored_end().is_some_and(|end| value.offset <= end)
         {
@@ -140,7 +141,8 @@ impl Offsets {
 }
 
 impl Groups {
-    /// Does `GroupTable::start_at_zero` for the rows of a transaction that got [`OF_DELETED_TOPIC`].
+    /// Does `GroupTable::start_at_zero` for the rows of a transaction that got
+    /// [`OF_DELETED_TOPIC`].
     pub(crate) fn start_refused(
         &mut self,
         now: Now,

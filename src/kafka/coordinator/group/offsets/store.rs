@@ -1,8 +1,8 @@
 //! The committed offsets of one shard, in memory: one ordered map, so that a group's offsets lie
 //! together and a walk over all of them can stop anywhere and go on later.
 //!
-//! Finished jobs leave their offsets for a week, so an offset is small: neighbouring partitions share an
-//! entry of the map, and what offsets have in common is kept apart.
+//! Finished jobs leave their offsets for a week, so an offset is small: neighbouring partitions
+//! share an entry of the map, and what offsets have in common is kept apart.
 //!
 //! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Bytes that an offset without neighbours takes, roughly, without what the client left with it.
+/// The estimated memory of an offset that is alone in its block, without its metadata.
 pub(super) const OFFSET_BYTES: usize = 160;
 
 /// Bytes that an entry of the map takes, roughly, besides its offsets.
@@ -47,6 +47,7 @@ impl Author {
         }
     }
 
+    /// Tags a record with this author. A client's commit has no tag.
     pub(super) fn sign(self, value: &mut OffsetValue) {
         let tag: &'static [u8] = match self {
             Self::Client => return,
@@ -88,7 +89,7 @@ impl Borrow<str> for Name {
     }
 }
 
-/// Where the offsets of neighbouring partitions stand.
+/// The key of a block: the offsets of neighbouring partitions of one group and topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct BlockKey {
     group: Name,
@@ -151,7 +152,7 @@ impl Committed {
         self.details.unread
     }
 
-    /// What the client left with it.
+    /// The metadata that the client committed with the offset.
     pub(super) fn metadata(&self) -> Str {
         self.details.metadata.clone()
     }
@@ -171,7 +172,7 @@ impl Committed {
     }
 }
 
-/// See the module.
+/// The committed offsets of one shard, with their shared names and details.
 #[derive(Debug, Default)]
 pub(super) struct Store {
     /// Each block is ordered by partition, and not empty.
@@ -234,7 +235,7 @@ impl Store {
             })
     }
 
-    /// Every offset, after its group, topic and partition, in their order.
+    /// Iterates over all offsets, ordered by group, topic and partition.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &Committed)> {
         self.offsets.iter().flat_map(|(block_key, block)| {
             let group = &*block_key.group.0;
@@ -281,7 +282,7 @@ impl Store {
         if block.is_empty() {
             self.offsets.remove(&block_key);
             self.bytes -= BLOCK_BYTES;
-            // One after the other, as both may be the same name.
+            // The names are released one at a time, because the group and the topic may share one.
             let BlockKey { group, topic, .. } = block_key;
             self.release(topic);
             self.release(group);

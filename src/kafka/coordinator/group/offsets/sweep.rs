@@ -1,5 +1,5 @@
-//! Offsets that go by themselves: those of topics that are gone, and those that expired. With its
-//! last offset a group goes, too, if it has no members.
+//! Removes offsets that have expired or whose topic was deleted. A group without members is removed
+//! with its last offset.
 //!
 //! A sweep walks over the groups in order, a piece at a time, and goes on at the next tick. A sweep
 //! for expired offsets begins once every check interval; one for deleted topics at once.
@@ -21,17 +21,17 @@ use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// Offsets that one step looks at when it searches for those that nobody needs any more.
+/// The most offsets that one step of a sweep examines.
 pub(crate) const GROUP_SWEEP_OFFSETS_PER_STEP: usize = 1_000;
-/// Milliseconds between two such steps.
+/// The pause between two steps of a sweep.
 const GROUP_SWEEP_PAUSE_MS: i64 = 5;
 
 /// The sweep that is under way, and what the next one is for.
 #[derive(Debug, Default)]
 pub(super) struct Sweeps {
     current: Option<Sweep>,
-    /// Topics that were deleted since the current sweep began; a sweep is wanted even if there are
-    /// none among them whose names we know.
+    /// The topics that were deleted since the current sweep began. `Some` requests another sweep,
+    /// even if the set is empty.
     deleted: Option<BTreeSet<Str>>,
     /// When the next one for expired offsets is due, on the monotonic clock.
     expiry_due_ms: i64,
@@ -87,7 +87,7 @@ impl Groups {
 
     fn want_sweep(&mut self, step: &mut Step<'_>, deleted: BTreeSet<Str>) {
         self.table.offsets.sweeps.deleted.get_or_insert_default().extend(deleted);
-        // Not in this step: it must not write, because nobody asked whether that is possible now.
+        // The sweep waits for a timer, because this step has not checked that the shard can write.
         self.timers.set(Timer::OffsetExpiry, step.now.monotonic_ms);
     }
 
@@ -111,7 +111,7 @@ impl Groups {
         let due_ms = if is_done && sweeps.deleted.is_none() {
             sweeps.expiry_due_ms
         } else {
-            // Others want the shard, too.
+            // The pause lets requests use the shard between steps.
             now_ms.saturating_add(GROUP_SWEEP_PAUSE_MS)
         };
         sweeps.current = (!is_done).then_some(sweep);
@@ -137,7 +137,7 @@ impl Groups {
                 if sweep.expires && self.table.has_nothing_left(&name) {
                     self.forget_group(step, &name);
                 }
-                // The next text after a name is the same with a zero behind it.
+                // Appending a zero byte gives the smallest string that sorts after the name.
                 sweep.group = format!("{name}\0").into();
                 sweep.after = None;
             }
@@ -209,7 +209,7 @@ impl GroupTable {
 }
 
 impl Group {
-    /// Since when nobody reads those topics that no member wants; nothing if that cannot be said.
+    /// The time from which offsets of unsubscribed topics expire, or `None` if none may expire.
     fn unread_since(&self) -> Option<TimestampMs> {
         match self {
             Self::Classic(group) => group.unread_since(),
@@ -225,7 +225,7 @@ struct TopicState {
     name: Str,
     /// The id that it has now.
     id: Option<TopicId>,
-    /// Whether it was deleted, be there one of that name or not.
+    /// Whether a topic of this name was deleted, even if it has been created again.
     is_deleted: bool,
     is_subscribed: bool,
 }
@@ -240,8 +240,8 @@ impl TopicState {
         }
     }
 
-    /// Whether the topic of an offset is no more. One that does not say which topic it means goes
-    /// with the first of that name.
+    /// Whether the offset's topic was deleted. An offset without a topic id is removed when any
+    /// topic of that name is deleted.
     fn is_gone(&self, committed: &Committed) -> bool {
         let is_same = self.id.is_some_and(|id| may_be_same(id, committed.topic_id()));
         !is_same || (self.is_deleted && committed.topic_id().is_zero())

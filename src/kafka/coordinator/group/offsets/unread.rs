@@ -1,7 +1,7 @@
-//! Offsets that were deleted before their group had committed them.
+//! Counts the records that were deleted before their group had committed past them.
 //!
-//! The gap between a commit and the log start vanishes when the consumer resets. So each commit adds
-//! the gap of its predecessor to a count, which is stored with the offset.
+//! The gap between a commit and the log start vanishes when the consumer resets. So each commit
+//! adds the gap of its predecessor to a count, which is stored with the offset.
 
 use super::super::record::OffsetValue;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -32,11 +32,12 @@ impl Unread {
         }
     }
 
-    /// Stores this, as it stands for the offset `old`, in the `value` that replaces that offset.
+    /// Adds the gap between the `old` offset and the log `start` to the count, and stores the
+    /// result in the `value` that replaces that offset.
     pub(super) fn carry(self, old: Offset, start: Offset, value: &mut OffsetValue) {
         let next = Self {
             count: self.total(old, start),
-            // Unless it is needed, offsets with equal counts can share their details in the store.
+            // This is zero unless needed, so that offsets with equal counts share their details.
             settled_upto: if (Offset::ZERO..start).contains(&value.offset) {
                 start
             } else {
@@ -50,7 +51,8 @@ impl Unread {
         }
     }
 
-    /// A negative offset is no position. A finished redrive leaves one.
+    /// The uncounted offsets between a commit and the log start. A negative commit, which a
+    /// finished redrive leaves, has no gap.
     fn gap(self, committed: Offset, start: Offset) -> i64 {
         let from = committed.max(self.settled_upto);
         if committed < Offset::ZERO { 0 } else { start.since(from).max(0) }
@@ -61,12 +63,12 @@ impl Unread {
         self.count.saturating_add(self.gap(committed, start))
     }
 
-    /// Whether that gap is more than a marker.
+    /// Whether the gap before the log start exceeds one offset, which may be just a marker.
     pub fn is_losing(self, committed: Offset, start: Offset) -> bool {
         self.gap(committed, start) > 1
     }
 
-    /// When a commit last counted such a gap.
+    /// When a commit last counted a gap of more than one offset.
     pub fn lost_at(self) -> TimestampMs {
         self.lost_at
     }

@@ -1,8 +1,8 @@
 //! What is stored of groups, in the formats that Kafka has for `__consumer_offsets`: its own tools
 //! read them.
 //!
-//! Key and value of a record each begin with a version of two bytes; that of the key says what kind
-//! of record it is. A null value takes back what the key stands for.
+//! A record's key and value each begin with a two-byte version. The key's version gives the kind of
+//! record. A null value is a tombstone.
 //!
 //! Invariant: decoding what was encoded gives the same record. Kinds that we do not know are left
 //! alone, as a newer release may have written them.
@@ -27,7 +27,7 @@ use purlin_base::protocol::primitives::DecodeError;
 use purlin_base::protocol::{Message, Reader, Str};
 use purlin_base::types::PartitionIndex;
 
-/// Whose offset it is.
+/// The key of a committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OffsetKey {
     /// The group.
@@ -38,12 +38,12 @@ pub struct OffsetKey {
     pub partition: PartitionIndex,
 }
 
-/// One record. Without a value it takes back what the key stands for.
+/// A record of a group or an offset. Without a value it is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     /// A committed offset.
     Offset {
-        /// Whose.
+        /// The group, topic and partition.
         key: OffsetKey,
         /// The offset.
         value: Option<OffsetValue>,
@@ -127,13 +127,13 @@ mod kind {
     pub(super) const PATTERN: i16 = 16;
 }
 
-/// A value in the version that is written.
+/// Encodes a value in the version that this release writes.
 fn value<M: Message + layout::Written>(value: Option<&M>) -> Option<Bytes> {
     value.map(|value| versioned(value.version(), value))
 }
 
-/// A member as it is written. Kafka takes one without the field `classic` for a member that speaks
-/// the classic protocol: that there is nothing has to be said.
+/// Writes an absent `classic` field as an explicit null, because Kafka takes a member without that
+/// field for a classic one.
 fn with_classic(mut member: MemberValue) -> MemberValue {
     if member.classic.is_none() {
         member.unknown_tagged_fields.push(0, Bytes::from_static(&[0]));
@@ -141,7 +141,7 @@ fn with_classic(mut member: MemberValue) -> MemberValue {
     member
 }
 
-/// A value in whichever version it was written.
+/// Decodes a value of any version.
 fn read<M: Message + layout::Written>(bytes: Option<Bytes>) -> Result<Option<M>, DecodeError> {
     let Some(bytes) = bytes else { return Ok(None) };
     let mut reader = Reader::new(bytes);

@@ -46,7 +46,8 @@ fn assign_pool(
     let mut extras = slots % members.len();
     let mut vacancies: BTreeMap<_, usize> =
         partitions.iter().map(|partition| (*partition, sharing)).collect_tree();
-    // Partitions in this pool, partitions in other pools, member.
+    // Each entry is a member's partition count in this pool, its count in other pools, and its
+    // index.
     let mut by_load = BTreeSet::new();
     for &member in members {
         let elsewhere = assigned[member].len();

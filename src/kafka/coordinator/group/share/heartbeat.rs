@@ -27,7 +27,8 @@ use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Interval at which a member is sent its assignment again, and its topics are checked for stored state.
+/// Interval at which a member is sent its assignment again, and its topics are checked for stored
+/// state.
 pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
 /// The longest heartbeat interval of a member that may be asked to help with a backlog.
 const HELPER_HEARTBEAT_MS: i32 = 1_000;
@@ -205,14 +206,16 @@ impl ShareGroups<'_> {
         let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
         let now_ms = step.now.monotonic_ms;
-        // A member that joins, missed a response or sends its subscription gets the whole assignment.
+        // A member that joins, missed a response or sends its subscription gets the whole
+        // assignment.
         let is_sent = is_reassigned
             || request.member_epoch != member.epoch
             || request.subscribed_topic_names.is_some()
             || member.sent_at_ms.is_none_or(|at_ms| now_ms - at_ms >= ASSIGNMENT_REPEAT_MS);
         let mut to_initialize = Vec::new();
         if is_sent {
-            // Nothing shows whether a change within an epoch has arrived, so the next response repeats it.
+            // Nothing shows whether a change within an epoch has arrived, so the next response
+            // repeats it.
             let is_untraceable = is_reassigned && epoch == request.member_epoch;
             member.sent_at_ms = (!is_untraceable).then_some(now_ms);
             to_initialize.extend(topics.keys().copied());
@@ -265,7 +268,8 @@ impl ShareGroup {
                 let message = "the group's offsets are being changed; try again";
                 Err((ErrorCode::CoordinatorLoadInProgress, message.to_owned()))
             }
-            // Each of its callers sends heartbeats, and none follows the epoch.
+            // A member with receipts serves many callers, which send heartbeats without tracking
+            // the epoch.
             Some(member) if member.has_receipts() => Ok(()),
             // The previous epoch means that a response was lost (KAFKA-19233).
             Some(member)
@@ -279,7 +283,8 @@ impl ShareGroup {
         }
     }
 
-    /// FNV-1a, because the hash is stored and must be the same in every build.
+    /// Hashes the subscribed topics. It uses FNV-1a, because the hash is stored and must be the
+    /// same in every build.
     fn hash_topics(&self, topics: &dyn Topics) -> i64 {
         let known = self.subscribers.keys().filter_map(|name| topics.by_name(name));
         let bytes = known
@@ -291,7 +296,7 @@ impl ShareGroup {
     fn targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
         let mut subscribers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
         for (position, member) in self.members.values().enumerate() {
-            // It may ask rarely, so no partition may depend on it.
+            // A member with receipts may fetch rarely, so no partition may depend on it.
             if member.has_receipts() {
                 continue;
             }
@@ -331,8 +336,9 @@ fn metadata(
     }
 }
 
-/// The metadata of a node's member. A heartbeat names only the topic of one caller, who may have no
-/// right to the others, so the subscription grows for as long as it fits.
+/// The metadata of the member through which a node hands out receipts. A heartbeat names only the
+/// topic of one caller, who may have no right to the others, so the subscription accumulates for as
+/// long as it fits.
 fn with_receipts(
     old: Option<&ShareMemberValue>,
     new: ShareMemberValue,
@@ -348,7 +354,7 @@ fn with_receipts(
     if member_bytes(&joint) <= MEMBER_BYTES_MAX { joint } else { new }
 }
 
-/// The rules that need no group.
+/// Makes the checks of a heartbeat that need no group.
 fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), &'static str> {
     let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
     let id = &request.member_id;

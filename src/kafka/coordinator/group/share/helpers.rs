@@ -10,7 +10,8 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::PartitionIndex;
 use std::collections::BTreeSet;
 
-/// Adds to a member's own partitions. Returns whether it still lacks some.
+/// Extends a member's assignment by partitions with a backlog and, for a small subscription, by
+/// those on nodes that it already fetches from. Returns whether it still lacks some.
 pub(super) fn widen(
     assigned: &mut Assignment,
     subscribed: &[Topic],

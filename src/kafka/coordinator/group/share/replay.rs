@@ -62,7 +62,8 @@ impl GroupTable {
                 member.assigned = from_stored(&value.assigned);
             }
             ShareRecord::TargetMember(id, None) | ShareRecord::CurrentMember(id, None) => {
-                // A member's three tombstones share a batch, but compaction drops one if it rejoined.
+                // A member's three tombstones share a batch, but compaction drops one if it
+                // rejoined.
                 group.set_metadata(id, None);
             }
         }

@@ -16,7 +16,7 @@ const NAME_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(in crate::group) struct ShareGroup {
     pub(super) epoch: i32,
-    /// Of the subscribed topics' ids and partition counts, when the epoch was raised.
+    /// The hash of the subscribed topics' ids and partition counts, when the epoch was raised.
     pub(super) topics_hash: i64,
     /// The group epoch for which the members' targets were computed.
     pub(super) assignment_epoch: i32,
@@ -27,7 +27,7 @@ pub(in crate::group) struct ShareGroup {
     pub(super) bytes: usize,
     /// When the targets were computed. Not stored.
     pub(super) assigned_at_ms: Option<i64>,
-    /// Offset changes in progress, and when the last one is given up. Not stored.
+    /// The number of offset changes that defer joins, and when the last one times out. Not stored.
     pub(super) holds: Option<(usize, i64)>,
 }
 

@@ -1,8 +1,9 @@
 //! Divides the tasks of several stages among holders: instances, or the threads of one instance.
 //!
 //! A holder's share of each stage, and of all tasks, is proportional to its weight, rounded up or
-//! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder. That is a
-//! bipartite matching, which starts from the holders that have the tasks, and grows by augmenting paths.
+//! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder.
+//! That is a bipartite matching, which starts from the holders that have the tasks, and grows by
+//! augmenting paths.
 
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

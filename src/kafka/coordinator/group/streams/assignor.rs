@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Candidate<'a> {
     pub(super) process: &'a str,
-    /// Its value of each tag that copies should differ in.
+    /// The member's value for each tag in which the copies of a task should differ.
     pub(super) tags: Vec<Option<&'a str>>,
     pub(super) previous: &'a Tasks,
     /// Further tasks whose state it has on disk.
@@ -41,7 +41,7 @@ struct Placement<'a> {
     owners: Vec<usize>,
 }
 
-/// Members and processes are positions.
+/// The task counts during an assignment. Members and processes are identified by index.
 struct Loads {
     process_of: Vec<usize>,
     threads: Vec<Vec<usize>>,
@@ -52,7 +52,8 @@ struct Loads {
     /// Each member's share of all copies, and how many may still take one more.
     quota: usize,
     extras: usize,
-    /// Of those, what each process has left of its own part, and the rest, of which it may take one.
+    /// The part of `extras` that is still reserved for each process. A process may also take one of
+    /// the `unreserved` rest.
     reserved: Vec<isize>,
     unreserved: isize,
     /// The standbys that one process holds for another, by owner and holder.
@@ -84,6 +85,7 @@ impl Loads {
         }
     }
 
+    /// Recomputes the quotas for `more` copies that are about to be placed.
     fn expect(&mut self, more: usize) {
         let total = self.of_member.iter().sum::<usize>() + more;
         let members = self.of_member.len();

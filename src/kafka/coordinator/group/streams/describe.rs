@@ -1,4 +1,4 @@
-//! A group as tools see it, and as interactive queries do.
+//! Describes a streams group for tools, and lists its members' endpoints for interactive queries.
 
 use super::group::StreamsGroup;
 use super::member::Member;
@@ -50,7 +50,7 @@ pub(super) fn describe(
         .and_then(|bytes| Graph::decode(&mut Reader::new(bytes), 0).ok());
     DescribedStreamsGroup {
         group_id: name.clone(),
-        // Without an error code, only Purlin's tools read it.
+        // Only Purlin's tools read a message that comes without an error code.
         error_message: group
             .layout
             .problem()
@@ -103,9 +103,11 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
     }
 }
 
-/// Who has which input partition. The epoch is a hash, so that all coordinators agree on it.
+/// Lists the input partitions of each endpoint, with an epoch. The epoch is a hash of the list, so
+/// that all coordinators agree on it.
 pub(super) fn directory(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
-    // A client counts the listed partitions to hash a key. So a task on its way is listed with its next owner.
+    // A client counts the listed partitions to hash a key, so a task that is between owners is
+    // listed with its next one.
     let running: BTreeSet<_> =
         group.members.values().flat_map(|member| member.current.assigned.keys()).collect_tree();
     let listed = |member: &Member| {

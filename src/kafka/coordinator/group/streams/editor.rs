@@ -1,4 +1,4 @@
-//! The changes to one group within a step: members come and go, and tasks are assigned and handed over.
+//! Changes one streams group within a step: adds and removes members, and assigns their tasks.
 
 use super::assignor::{Candidate, assign};
 use super::group::StreamsGroup;
@@ -113,7 +113,7 @@ impl<'a, 's> Editor<'a, 's> {
         self.forget(id);
         self.write_head(|head| head.epoch = head.epoch.saturating_add(1));
         self.end_shutdown();
-        // Its time says since when the offsets are unused.
+        // The time of an empty group's last target records since when its offsets are unused.
         if self.group.is_empty() {
             self.write_target_epoch();
         }
@@ -156,13 +156,14 @@ impl<'a, 's> Editor<'a, 's> {
         }
     }
 
-    /// A static member has restarted under a new id.
+    /// Replaces a static member that has restarted under a new id.
     pub(super) fn replace(&mut self, old: &Str, new: &Str) {
         let member = self.group.members[old].clone();
         self.forget(old);
         self.write(&StreamsRecord::Member(new.clone(), Some(member.metadata)));
         self.write_target(new, &member.target);
-        // It gets its tasks anew, because its process may be another, which holds their standbys.
+        // The member gets its tasks anew, because it may now run in a process that holds their
+        // standbys.
         self.write_current(new, &Current { epoch: EPOCH_JOIN, ..Current::default() });
     }
 

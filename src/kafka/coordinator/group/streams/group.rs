@@ -40,7 +40,7 @@ pub(in crate::group) struct StreamsGroup {
     pub(super) directory: Option<(i32, Vec<EndpointPartitions>)>,
 }
 
-/// Ids are numbers, which follow the flow of records.
+/// The sort key of a subtopology id. Ids are numbers, which follow the flow of records.
 pub(super) fn order(id: &Str) -> (usize, &str) {
     (id.len(), id)
 }
@@ -121,7 +121,7 @@ impl StreamsGroup {
         Some(((self.reader_of(&topic.name)?.subtopology_id.clone(), partition), Role::Active))
     }
 
-    /// Follows the topics, and returns a hash of them.
+    /// Derives the layout again if the topology's topics have changed, and returns their hash.
     pub(super) fn refresh(&mut self, topics: &dyn Topics) -> u64 {
         let known = self.topology.topics().filter_map(|name| topics.by_name(name));
         let hash =
@@ -137,7 +137,7 @@ impl StreamsGroup {
     pub(super) fn note_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
         for (at, rows) in reported.into_iter().enumerate() {
             let Some(rows) = rows else { continue };
-            // With the topology's ids, so that the request is not kept alive.
+            // The rows use the topology's ids, so that they do not keep the request's buffer alive.
             let kept = rows
                 .iter()
                 .take(OFFSETS_MAX)
@@ -157,7 +157,8 @@ impl StreamsGroup {
         }
     }
 
-    /// After compaction records come in any order, so each value creates its member, and any tombstone removes it.
+    /// Applies a record. After compaction records come in any order, so each value creates its
+    /// member, and any tombstone removes it.
     pub(super) fn replay(&mut self, record: StreamsRecord, value_bytes: usize) {
         self.directory = None;
         match record {
@@ -171,7 +172,7 @@ impl StreamsGroup {
                     subtopologies: value.subtopologies,
                     ..Default::default()
                 };
-                // Decoded, and partly again in the layout.
+                // The factor of 4 covers the decoded topology and its partial copy in the layout.
                 (self.topology_bytes, self.layout_hash) = (4 * value_bytes, None);
             }
             StreamsRecord::Member(id, Some(value)) => self.change(&id, |member| {

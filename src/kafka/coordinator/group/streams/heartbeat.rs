@@ -22,7 +22,7 @@ use purlin_metadata::state::configs::streams::StreamsSettings;
 
 const TAGS_STATUS_SINCE: i16 = 1;
 
-/// A request that is valid in itself.
+/// A heartbeat that has passed the checks that need no group.
 #[derive(Debug)]
 pub struct Heartbeat {
     caller: Caller,
@@ -235,7 +235,7 @@ impl Heartbeat {
         editor.write(&StreamsRecord::Topology(self.topology.clone()));
     }
 
-    /// While the coordinator `is_full`, only known members are served.
+    /// Applies the heartbeat to its group. If the coordinator `is_full`, new members are refused.
     pub(super) fn apply(
         &self,
         editor: &mut Editor<'_, '_>,
@@ -320,9 +320,10 @@ impl Heartbeat {
         let soon_ms = delay_ms
             .and_then(|delay_ms| i32::try_from(delay_ms).ok())
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
-        // A client waits two intervals for a missing source.
+        // The interval stays long while the layout has a problem, because a client waits only two
+        // intervals for a missing source topic.
         let soon_ms = soon_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
-        // Until the next assignment, it lacks the tasks of members that have left.
+        // The directory is withheld until the next assignment, as it lacks departed members' tasks.
         let directory_epoch =
             if delay_ms.is_some() { request.endpoint_information_epoch } else { directory.0 };
         let response = StreamsGroupHeartbeatResponse {

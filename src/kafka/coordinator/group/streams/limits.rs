@@ -1,4 +1,5 @@
-//! Bounds of one streams group. They keep an assignment within one batch, and its computation short.
+//! Bounds of one streams group. They keep an assignment within one batch, and its computation
+//! short.
 
 pub(super) const MEMBERS_MAX: usize = 1_000;
 pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
@@ -8,7 +9,7 @@ pub(super) const TASKS_MAX: usize = 10_000;
 pub(super) const STANDBYS_MAX: usize = 20_000;
 /// Input and changelog partitions of all tasks.
 pub(super) const PARTITIONS_MAX: usize = 100_000;
-/// Of a member or a subtopology.
+/// The longest id of a member or a subtopology.
 pub(super) const ID_BYTES_MAX: usize = 128;
 /// An encoded topology or processor graph.
 pub(super) const TOPOLOGY_BYTES_MAX: usize = 1 << 20;
@@ -22,6 +23,6 @@ pub(super) const TAGS_MAX: usize = 8;
 pub(super) const TASK_BYTES: usize = 80;
 /// A member that waits for tasks returns after this long, not after a whole interval.
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
-/// Time after an assignment until tasks that standbys took over beyond their share are moved on. The
-/// members that will get them restore their state meanwhile, as standbys.
+/// Time after an assignment until tasks that standbys took over beyond their share are moved on.
+/// The members that will get them restore their state meanwhile, as standbys.
 pub(super) const REVIEW_DELAY_MS: i64 = 60_000;

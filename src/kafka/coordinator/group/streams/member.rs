@@ -1,4 +1,4 @@
-//! One member, and the steps from its tasks to its target.
+//! A member of a streams group, and the reconciliation of its tasks with its target.
 
 use super::limits::TASK_BYTES;
 use super::tasks::{Role, Task, Tasks, from_stored, to_stored};
@@ -6,7 +6,7 @@ use crate::group::record::streams::{CurrentValue, MemberValue};
 use purlin_base::protocol::messages::streams_group_heartbeat::TaskOffset;
 
 pub(super) const EPOCH_JOIN: i32 = 0;
-/// A static member has stopped, and keeps its tasks.
+/// The epoch of a static member that has stopped, and keeps its tasks.
 pub(super) const EPOCH_AWAY: i32 = -2;
 
 const STABLE: i8 = 1;
@@ -59,9 +59,11 @@ impl Current {
         self.epoch == epoch && self.revoking.is_empty() && !self.is_waiting
     }
 
-    /// It reaches `epoch` once it has given up all that its target lacks. `owned` is what it says it has.
+    /// Computes the member's next assignment. It reaches `epoch` once it has given up all that its
+    /// target lacks. `owned` is what it reports to have.
     ///
-    /// A task changes its role in one step. A client closes a task that it loses, and with it any state in memory.
+    /// A task changes its role in one step, because a client closes a task that it loses, and drops
+    /// any state in memory with it.
     pub(super) fn towards(
         &self,
         epoch: i32,
@@ -69,7 +71,7 @@ impl Current {
         owned: Option<&Tasks>,
         is_taken: impl Fn(&(Task, Role)) -> bool,
     ) -> Self {
-        // In either role, because it may not have heard of a promotion.
+        // Both roles are checked, because the member may not have learned of a promotion.
         let may_own = |revoking: &Tasks, kept: &Tasks| {
             revoking
                 .keys()

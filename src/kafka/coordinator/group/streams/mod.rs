@@ -1,7 +1,8 @@
-//! Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application to its threads.
+//! Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application to its
+//! threads.
 //!
-//! A change of members, topics or configs raises the group's epoch. The next heartbeat computes the targets, and each
-//! member then gives up tasks, and takes those that others have given up.
+//! A change of members, topics or configs raises the group's epoch. The next heartbeat computes the
+//! targets, and each member then gives up tasks, and takes those that others have given up.
 //!
 //! Invariants:
 //! - A task is active on at most one member, and held at most once in a process.
@@ -50,7 +51,7 @@ pub enum StreamsRequest {
 
 #[derive(Debug)]
 pub enum StreamsResponse {
-    /// With the topics to create.
+    /// The response to a heartbeat, and the internal topics that must be created.
     Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
     Described(DescribedStreamsGroup),
     Done,
@@ -67,7 +68,7 @@ impl<'a> StreamsGroups<'a> {
         Self { table, timers }
     }
 
-    /// Its first member brings the topology.
+    /// Creates a streams group without a topology, which its first member supplies.
     pub(super) fn add_empty_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
         self.edit_streams(step, name, |editor| {
@@ -103,7 +104,7 @@ impl<'a> StreamsGroups<'a> {
         self.edit_streams(step, name, |editor| editor.note_rewinds(id, claim));
     }
 
-    /// It must be empty. Its offsets stay.
+    /// Deletes a streams group, which must be empty. Its offsets stay.
     pub(super) fn forget_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let tombstones = [
             StreamsRecord::Graph(None),
@@ -210,7 +211,7 @@ impl Groups {
         (step.into_effects(), response)
     }
 
-    /// Skips records of other kinds.
+    /// Applies a record of a streams group, and skips records of other kinds.
     pub(crate) fn replay_streams(
         &mut self,
         key: Bytes,

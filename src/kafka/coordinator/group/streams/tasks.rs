@@ -16,7 +16,7 @@ pub(super) enum Role {
     Standby,
 }
 
-/// With the member epoch since which each is held, where that applies, and otherwise 0.
+/// Copies of tasks, each with the member epoch since which it is held, or 0 where none applies.
 pub(super) type Tasks = BTreeMap<(Task, Role), i32>;
 
 pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {

@@ -25,6 +25,7 @@ pub(super) fn condition(status_code: i8, detail: impl Into<Str>) -> Status {
     Status { status_code, status_detail: detail.into(), ..Default::default() }
 }
 
+/// Joins the first five names for a message, and counts the rest.
 fn some(names: impl IntoIterator<Item = impl ToString>) -> String {
     let mut names = names.into_iter();
     let first = names.by_ref().take(5).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
@@ -103,7 +104,8 @@ fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
     Ok(())
 }
 
-/// Each with whether its count is fixed. `None` if a position is out of range.
+/// The topics of a copartition group, each with whether its partition count is fixed. Returns
+/// `None` if an index is out of range.
 fn joined_topics<'a>(
     part: &'a Subtopology,
     group: &CopartitionGroup,
@@ -124,8 +126,8 @@ fn widest(part: &Subtopology, counts: &Counts) -> Option<i32> {
     part.inputs().filter_map(|topic| counts.get(topic)).max().copied()
 }
 
-/// Gives each repartition topic the count of its writer, or `least` if that is more. One known input
-/// suffices, because a foreign-key join is a cycle.
+/// Gives each repartition topic the count of its writer, or `least` if that is more. One known
+/// input suffices, because a foreign-key join is a cycle.
 fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) -> i32) {
     let fixed = parts
         .iter()
@@ -167,7 +169,8 @@ fn copartition(joined: &[(&Str, bool)], counts: &mut Counts) -> Result<(), Strin
 impl Layout {
     pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
         let parts = &topology.subtopologies;
-        // The classic protocol visits subtopologies in another order, and may have made wider repartition topics.
+        // The classic protocol visits subtopologies in another order, and may have made wider
+        // repartition topics.
         let existing = |name: &Str| topics.by_name(name).map_or(0, |topic| topic.partition_count);
         Self::derive(parts, topics, &|_| 0)
             .or_else(|problem| Self::derive(parts, topics, &existing).map_err(|_| problem))
@@ -251,7 +254,7 @@ impl Layout {
         &self.missing
     }
 
-    /// 0 while there is a problem.
+    /// The number of tasks of a subtopology, or 0 while the layout has a problem.
     pub(super) fn tasks(&self, subtopology: &str) -> i32 {
         self.tasks.get(subtopology).copied().filter(|_| self.problem.is_none()).unwrap_or(0)
     }
@@ -260,7 +263,7 @@ impl Layout {
         self.partitions.get(topic).copied().unwrap_or(0)
     }
 
-    /// With its partition count, if that is known.
+    /// Copies an internal topic, and fills in its partition count if that is known.
     pub(super) fn sized(&self, topic: &InternalTopic) -> InternalTopic {
         InternalTopic {
             partitions: self.partitions(&topic.name).max(topic.partitions),

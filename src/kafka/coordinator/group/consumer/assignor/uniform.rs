@@ -1,5 +1,5 @@
-//! The `uniform` assignor: members that can be compared get as many partitions as each other, give
-//! or take one, and keep what they have as far as that allows.
+//! The `uniform` assignor: members with the same subscription get equally many partitions, give or
+//! take one, and keep their partitions as far as that allows.
 
 use super::Problem;
 use crate::group::consumer::partitions::Partitions;
@@ -19,7 +19,8 @@ const NOBODY: u32 = u32::MAX;
 /// What each member should have.
 pub(in crate::group::consumer) fn uniform(problem: &Problem<'_>) -> Vec<Partitions> {
     let mut balance = Balance::new(problem);
-    // Those with the most partitions for each subscriber first: others can level them out.
+    // Topics with the most partitions per subscriber go first, so that later ones can even the
+    // load.
     let sizes: Vec<usize> = problem.members_by_class().iter().map(Vec::len).collect();
     let subscribers =
         |topic: usize| balance.classes[topic].iter().map(|class| sizes[*class]).sum::<usize>();
@@ -66,7 +67,7 @@ struct Balance {
 }
 
 impl Balance {
-    /// What members had and still want, each partition once.
+    /// Starts from the previous targets, less duplicates and topics that are no longer subscribed.
     fn new(problem: &Problem<'_>) -> Self {
         let mut owners: Vec<Vec<u32>> = problem
             .topics
@@ -116,8 +117,8 @@ impl Balance {
         self.loads[member] = load;
     }
 
-    /// Takes from members that all want the same what is more than their share, so that nothing moves
-    /// twice. The larger shares go to those who have most.
+    /// Unassigns what exceeds each member's share, so that no partition moves twice. All members
+    /// must have the same subscription. The larger shares go to the most loaded members.
     fn take_excess(&mut self) {
         let partitions: usize = self.owners.iter().map(Vec::len).sum();
         let share = partitions / self.loads.len();
@@ -150,8 +151,8 @@ impl Balance {
         }
     }
 
-    /// Moves partitions of a topic from those with the most load to those with the least, as long as
-    /// that makes a difference. Gives whether any moved.
+    /// Moves partitions of a topic from those with the most load to those with the least, as long
+    /// as that makes a difference. Gives whether any moved.
     fn level(&mut self, topic: usize) -> bool {
         let mut least = self.least_loaded(topic);
         // What each owner of a partition has of this topic, by load.
@@ -164,7 +165,7 @@ impl Balance {
         owned.sort_unstable();
         let mut most: BTreeSet<(usize, usize, usize)> = BTreeSet::new();
         for (index, (member, _)) in owned.iter().enumerate() {
-            // The last partition of each member stands for all of them: those before it follow.
+            // The set holds only each member's last partition. A move inserts the one before it.
             if owned.get(index + 1).is_none_or(|(next, _)| next != member) {
                 most.insert((self.loads[*member], *member, index));
             }
@@ -172,7 +173,7 @@ impl Balance {
         let mut has_moved = false;
         while let Some((load, member, index)) = most.pop_last() {
             if load != self.loads[member] {
-                // It got or gave partitions since it was put here.
+                // The member's load has changed since this entry was inserted.
                 most.insert((self.loads[member], member, index));
                 continue;
             }
