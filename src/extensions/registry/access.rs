@@ -1,4 +1,4 @@
-//! ACLs and the audit log.
+//! Authorises registry requests by ACLs, and audits changes.
 
 use super::route::{Listing, Needs, Op, Route, Verb};
 use crate::state::{Error, Selector, code};
@@ -15,13 +15,13 @@ const REQUEST: &str = "schema registry";
 /// Who sent a request. It travels to the leader, which filters listings by it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Caller {
-    /// That of the node that received the request; `None` if no ACL applies to the caller.
+    /// The policy of the node that received the request, or `None` if no ACL applies to the caller.
     policy: Option<Policy>,
     user: String,
     address: IpAddr,
     listener: Arc<str>,
-    /// Those of its token, if that node applies groups. The encoding of a caller has no such
-    /// field, so they travel beside it.
+    /// The groups of the caller's token, if that node applies groups. The encoding of a caller has
+    /// no such field, so they are sent separately.
     #[serde(skip)]
     pub(super) groups: Option<TokenGroups>,
 }
@@ -59,7 +59,7 @@ impl Caller {
         &self.user
     }
 
-    /// The node itself.
+    /// The caller of the node's own requests, to which no ACL applies.
     pub(super) fn node() -> Self {
         let address = IpAddr::from([0; 4]);
         Self { policy: None, user: String::new(), address, listener: Arc::default(), groups: None }
@@ -79,7 +79,7 @@ impl Caller {
         }))
     }
 
-    /// Checks what the path alone decides.
+    /// Checks the ACLs that depend only on the request's method and path.
     pub(super) fn authorize(
         &self,
         metadata: &purlin_metadata::Handle,
@@ -126,14 +126,14 @@ impl Rights {
         self.0.is_some()
     }
 
-    /// Decides silently, for listings.
+    /// Checks an operation on a subject without auditing, for filtering listings.
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
         self.0.as_ref().is_none_or(|own| {
             own.policy.allows(own.enforced(), &own.session, operation, Resource::subject(subject))
         })
     }
 
-    /// Decides, and audits a denial.
+    /// Checks an operation, and audits a denial.
     pub(super) fn require(
         &self,
         operation: Operation,
@@ -149,7 +149,7 @@ impl Rights {
         Err(Error::new(code::FORBIDDEN, message))
     }
 
-    /// A schema may be read through any of its subjects. The error does not reveal them.
+    /// Requires Read on at least one subject of a schema. The error does not reveal the subjects.
     pub(super) fn require_read_of_any<'a>(
         &self,
         subjects: impl Iterator<Item = &'a str>,

@@ -32,7 +32,7 @@ impl Bundle {
         let lookup = |reference: &Reference| {
             let key = (qualify(&self.context, &reference.subject), reference.version);
             let mut source = self.referenced.get(&key)?.source();
-            // Its own references are relative to its own context.
+            // A referenced schema's references are relative to its own context.
             let context = context_of(&key.0);
             for nested in source.references.iter_mut().filter(|_| context != &*self.context) {
                 if split_prefix(&nested.subject).0.is_none() {

@@ -15,7 +15,7 @@ pub(super) enum Call {
         request: Request,
     },
     Lookup(Lookup),
-    /// From a node that applies the ACLs of groups.
+    /// As `Api`, with the caller's token groups, from a node that applies the ACLs of groups.
     ApiWithGroups {
         caller: Caller,
         request: Request,
@@ -31,7 +31,7 @@ impl Call {
         }
     }
 
-    /// Gives a caller that has come from another node its groups back.
+    /// Restores the caller's groups, which are sent separately, after a call from another node.
     pub(super) fn received(mut self) -> Self {
         if let Self::ApiWithGroups { caller, groups, .. } = &mut self {
             caller.groups = Some(groups.clone());
@@ -65,6 +65,7 @@ impl ForwardResponse {
     }
 }
 
+/// The error for a response whose variant does not match the call.
 fn out_of_kind() -> Error {
     Error::new(code::FORWARDING, "The registry's leader answered another call.")
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The check that this node's metadata is current, while it lacks the topic.
+/// The longest wait for this node's metadata to catch up, while it lacks the registry's topic.
 const CATCH_UP_MS_MAX: u64 = 2_000;
 
 #[derive(Serialize, Deserialize)]
@@ -37,7 +37,7 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
     Error::new(code::NO_LEADER, message)
 }
 
-/// The calls that are in flight: for reads, lookups and writes.
+/// Limits the calls in flight, separately for reads, lookups and writes.
 #[derive(Debug)]
 struct Slots([Turns; 3]);
 
@@ -47,7 +47,7 @@ impl Default for Slots {
     }
 }
 
-/// A node's way to the registry's leader, which may be the node itself.
+/// Sends a node's calls to the registry's leader, which may be the node itself.
 #[derive(Debug)]
 pub(super) struct Forwarder {
     host: Arc<Handles>,
@@ -149,7 +149,8 @@ impl Forwarder {
             .leader
     }
 
-    /// Another node may just have created the topic, and returned an id.
+    /// Waits for current metadata, because another node may just have created the topic and
+    /// returned an id.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
         self.host.catch_up(Duration::from_millis(CATCH_UP_MS_MAX)).await.map_err(no_leader)
     }
@@ -166,7 +167,7 @@ impl Forwarder {
             };
             timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()))
         });
-        // Declining would claim that nothing was done.
+        // This is an error and not `Declined`, which would claim that nothing was done.
         let stopped = Error::new(code::FORWARDING, "The registry's leader is stopping.");
         Ok(reply.with(&serving.await.unwrap_or(Err(stopped))))
     }

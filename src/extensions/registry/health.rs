@@ -8,12 +8,13 @@ use purlin_base::metrics::Page;
 use purlin_metadata::state::configs::validation::Validation;
 
 impl Registry {
-    /// The size of the schemas, on their leader. May wait for the disk.
+    /// The memory of the schemas if this node leads the registry, and otherwise 0. May wait for the
+    /// disk.
     pub fn memory_bytes(&self) -> usize {
         self.schemas.figures().map_or(0, |figures| figures.bytes)
     }
 
-    /// May wait for the disk.
+    /// The registry's health findings on this node. May wait for the disk.
     pub fn findings(&self) -> Vec<Finding> {
         let mut all = Vec::new();
         let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
@@ -49,7 +50,7 @@ impl Registry {
         all
     }
 
-    /// May wait for the disk.
+    /// Adds the registry's metrics to `out`. May wait for the disk.
     pub fn export_metrics(&self, out: &mut Page) {
         self.status.export_metrics(out);
         let figures = self.schemas.figures();

@@ -64,13 +64,13 @@ use work::Work;
 pub struct Registry {
     host: Arc<Handles>,
     policy: Policy,
-    /// `None` without `--schema-registry`.
+    /// The URL of this node's HTTP port, or `None` without `--schema-registry`.
     url: Option<Url>,
     schemas: Arc<Schemas>,
     forwarder: Arc<Forwarder>,
     validator: Validator,
     status: Arc<Status>,
-    /// Those of its HTTP port.
+    /// Accounts for the memory of the HTTP port's responses.
     responses: Responses,
 }
 
@@ -78,7 +78,8 @@ pub struct Registry {
 #[derive(Debug, Clone)]
 pub enum Url {
     Fixed(String),
-    /// On every interface: the host is the one that the caller's Kafka listener advertises.
+    /// The port listens on every interface, so the URL has the host that the caller's Kafka
+    /// listener advertises.
     AnyHost {
         scheme: &'static str,
         port: u16,
@@ -156,7 +157,8 @@ impl Registry {
         result
     }
 
-    /// A backup must also work without a quorum, and on a cluster that never had a registry.
+    /// Whether the registry's topic does not exist. A failure to catch up is ignored, because a
+    /// backup must also work without a quorum, and on a cluster that never had a registry.
     async fn has_nothing_to_export(&self) -> bool {
         if !self.forwarder.has_topic() {
             let _ = self.forwarder.catch_up().await;

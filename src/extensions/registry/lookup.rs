@@ -40,7 +40,7 @@ impl From<SchemaId> for Id {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Subjects {
     Exactly(Name),
-    /// This prefix, then the name of a record.
+    /// Subjects that consist of this prefix and the name of a record.
     Prefixed(Name),
 }
 

@@ -1,4 +1,4 @@
-//! From a method and a path to an operation.
+//! Parses a request's method and path into an operation.
 
 use crate::state::subject::{self, Name};
 use crate::state::{Error, Selector, code};
@@ -9,7 +9,7 @@ use purlin_schema::Guid;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Route {
     pub(super) op: Op,
-    /// From a path that begins with `/contexts/NAME`.
+    /// The context, if the path begins with `/contexts/NAME`.
     pub(super) context: Option<Name>,
     query: Vec<(String, String)>,
 }
@@ -30,7 +30,7 @@ pub(super) enum Op {
     },
     Register(Name),
     LookUp(Name),
-    /// Against one version, or against those that the level selects.
+    /// Tests compatibility with one version, or with those that the compatibility level selects.
     Check(Name, Option<Selector>),
     DeleteSubject(Name),
     DeleteVersion(Name, Selector),
@@ -40,7 +40,7 @@ pub(super) enum Op {
     Import,
 }
 
-/// What a node answers by itself.
+/// A request that a node answers without the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
     Root,
@@ -50,7 +50,7 @@ pub(super) enum Probe {
     Url,
 }
 
-/// A response that is an array.
+/// A request whose response is an array.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Listing {
     Contexts,
@@ -70,15 +70,16 @@ pub(super) enum Verb {
     Delete,
 }
 
-/// What a call needs on its way to the leader.
+/// The kind of a call to the leader, which decides its queue and whether it may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs {
     Read,
     /// A read for a produced batch, which must not queue behind clients' requests.
     Lookup,
-    /// It creates the topic, and may be repeated.
+    /// A write, which creates the topic if needed and may be retried.
     Write,
-    /// A repetition would give another response, so it is repeated only if it surely did nothing.
+    /// A deletion, which is retried only if it surely did nothing, because a repetition would give
+    /// another response.
     Deletion,
 }
 
@@ -99,7 +100,7 @@ fn selector(text: &str) -> Result<Selector, Error> {
     }
 }
 
-/// `None` if no route has this method and path.
+/// Finds the operation of a method and a path, or `None` if no route matches.
 fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, Error> {
     let scope = |text: &str| {
         let scope = subject::qualify(context, text);
@@ -198,12 +199,12 @@ impl Route {
         self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Python writes `True`.
+    /// Whether a query parameter is true. Case is ignored, because Python clients send `True`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.text(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// `None` if it is absent or negative.
+    /// Reads a numeric query parameter. Returns `None` if it is absent or negative.
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         let Some(text) = self.text(name).filter(|text| !text.is_empty()) else { return Ok(None) };
         let invalid = |_| Error::new(code::BAD_REQUEST, format!("{name} must be a number."));

@@ -16,7 +16,7 @@ const BATCH_OUTCOMES: [&str; 3] = ["accepted", "rejected", "postponed"];
 #[derive(Debug, Default)]
 pub(super) struct Status {
     requests: [AtomicU64; 3],
-    /// By [`BATCH_OUTCOMES`].
+    /// The count of validated batches for each of [`BATCH_OUTCOMES`].
     pub(super) batches: [AtomicU64; 3],
     /// The last call to the leader, if it failed.
     failure: Mutex<Option<(Instant, String)>>,

@@ -13,7 +13,7 @@ const SUBJECT_LOCKS: usize = 64;
 #[derive(Debug)]
 pub(super) struct Work {
     pub(super) parsing: WorkerPool,
-    /// Separate, so that slow comparisons do not delay reads.
+    /// The pool for reads, which is separate so that slow comparisons do not delay them.
     pub(super) reading: WorkerPool,
     subjects: [Mutex<()>; SUBJECT_LOCKS],
 }
@@ -31,7 +31,8 @@ impl Default for Work {
 }
 
 impl Work {
-    /// Concurrent registrations under one subject would keep invalidating each other's checks.
+    /// Locks a subject for a registration. Concurrent ones would keep invalidating each other's
+    /// checks.
     pub(super) async fn turn_of(&self, subject: &str) -> MutexGuard<'_, ()> {
         self.subjects[crc32c::crc32c(subject.as_bytes()) as usize % SUBJECT_LOCKS].lock().await
     }

@@ -24,9 +24,9 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-/// HTTP bodies that are being read or handled.
+/// The most HTTP bodies that are read or handled at once.
 const BODIES_MAX: usize = 32;
-/// A TLS handshake, or the arrival of a body.
+/// The timeout of a TLS handshake, of the wait for a body's slot, and of the body's arrival.
 const TRANSFER_MS_MAX: u64 = 10_000;
 /// An HTTP connection closes after this long without a response.
 const IDLE_MS_MAX: u64 = 120_000;
@@ -89,8 +89,8 @@ fn render(Reply { status, body }: Reply, media_type: &'static str) -> Response {
     response
 }
 
-/// Whether the response to a read grows with the registry. Any other has at most one schema, and the
-/// calls to the leader bound how many of those are built at once.
+/// Whether the response to a read grows with the registry. Any other has at most one schema, and
+/// the calls to the leader bound how many of those are built at once.
 fn is_listing(request: &Request) -> bool {
     let route = Route::parse(&request.method, &request.path);
     route.is_ok_and(|route| matches!(route.op, Op::List(_) | Op::Export))

@@ -24,7 +24,7 @@ pub enum Change {
         subject: Name,
         permanent: bool,
     },
-    /// Merges the settings into the scope's, or deletes those.
+    /// Merges the settings into those of the scope. `None` deletes the scope's settings.
     Config {
         scope: Name,
         config: Option<Config>,
@@ -55,7 +55,7 @@ pub struct Basis {
     revision: u64,
     pub config: Config,
     pub(crate) mode: Mode,
-    /// The versions that it refers to.
+    /// The versions that the schema refers to.
     references: Vec<VersionEntry>,
 }
 
@@ -216,7 +216,8 @@ fn check_version(known: Option<&VersionEntry>, new: &VersionEntry) -> Result<(),
     }
 }
 
-/// A soft-deleted schema still resolves, so it keeps its references from a hard deletion.
+/// Fails if another schema refers to what is being deleted. A soft-deleted referrer still resolves,
+/// so it prevents a hard deletion.
 fn check_unreferenced(
     store: &Store,
     subject: &Name,
@@ -335,7 +336,7 @@ impl Store {
     }
 }
 
-/// Adds what is missing, and keeps what is there.
+/// Plans an import, which adds missing entries and keeps existing ones.
 fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, Error> {
     let mut plan = Plan::default();
     let mut added: BTreeMap<Key, Entry> = BTreeMap::new();

@@ -37,7 +37,7 @@ pub mod code {
     pub const TIMEOUT: u32 = 50002;
     /// The leader may or may not have acted.
     pub const FORWARDING: u32 = 50003;
-    /// Nothing was changed.
+    /// No leader could serve the request, and nothing was changed.
     pub const NO_LEADER: u32 = 50004;
 }
 

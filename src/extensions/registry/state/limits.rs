@@ -1,6 +1,6 @@
 //! Limits of the registry's stored state.
 
-/// All stored schemas, versions and settings. The leader keeps them in memory.
+/// The most bytes of all stored schemas, versions and settings. The leader keeps them in memory.
 pub const STORE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Versions that one batch deletes, and entries that one call imports.

@@ -10,7 +10,7 @@ use purlin_coordinator::machine::{
 };
 use std::convert::Infallible;
 
-/// The one shard.
+/// The registry's only shard.
 #[derive(Debug, Default)]
 pub(super) struct SchemaShard {
     pub(super) store: Store,
@@ -37,7 +37,7 @@ impl SchemaShard {
     }
 
     fn write(&mut self, key: &Key, entry: Option<Entry>) -> Encoded {
-        // An id that returns through an import is new to an export that is in progress.
+        // An id that an import revives gets a new serial, so that an export in progress lists it.
         let is_retired =
             |old: &Stored| matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }));
         let kept = self.store.get(key).filter(|old| !is_retired(old));

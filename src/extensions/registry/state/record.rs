@@ -20,9 +20,9 @@ pub struct Content {
     pub schema_type: Format,
     pub schema: Arc<str>,
     pub references: Vec<Reference>,
-    /// JSON, which only clients interpret.
+    /// The `metadata` object as JSON, which only clients interpret.
     pub metadata: Option<String>,
-    /// Likewise.
+    /// The `ruleSet` object as JSON, which only clients interpret.
     pub rule_set: Option<String>,
 }
 
@@ -73,7 +73,7 @@ pub struct VersionEntry {
     pub subject: Name,
     pub version: i32,
     pub id: i32,
-    /// Soft-deleted.
+    /// Whether the version is soft-deleted.
     pub deleted: bool,
 }
 
@@ -113,7 +113,7 @@ pub enum Mode {
     Import,
 }
 
-/// One stored fact.
+/// A stored entry: a schema, a version, or the config or mode of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Entry {
@@ -196,7 +196,7 @@ impl Key {
         }
     }
 
-    /// `None` for a kind that a later release wrote.
+    /// Decodes a key. Returns `None` for a kind that a later release wrote.
     pub(super) fn decode(bytes: &[u8]) -> Result<Option<Self>, &'static str> {
         const MALFORMED: &str = "its key is not KIND:NAME";
         let text = std::str::from_utf8(bytes).map_err(|_| MALFORMED)?;

@@ -1,8 +1,8 @@
 //! The registry's entries, with indexes for every query.
 //!
-//! Invariant: [`Store::set`] gives the same state for any order of keys, because compaction
-//! removes some records and keeps others. It costs a few map operations, so loading is linear but
-//! for their logarithm.
+//! Invariant: [`Store::set`] gives the same state for any order of keys, because compaction removes
+//! some records and keeps others. It costs a few map operations, so loading n records takes O(n log
+//! n).
 
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, Stored, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-/// The texts that one schema refers to, directly or not.
+/// The most bytes of the schemas that one schema refers to, directly or not.
 const REFERENCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A version, as a request names it.
@@ -29,14 +29,14 @@ pub type Referenced = BTreeMap<(Name, i32), Arc<Content>>;
 /// The registry's state.
 #[derive(Debug, Default)]
 pub struct Store {
-    /// By context and id.
+    /// The schemas with their serials, by context and id.
     schemas: BTreeMap<(Name, i32), (u64, SchemaEntry)>,
     subjects: BTreeMap<Name, Subject>,
     configs: BTreeMap<Name, (u64, Config)>,
     modes: BTreeMap<Name, (u64, Mode)>,
     /// The context and id of each schema that has content.
     guids: BTreeSet<(Guid, Name, i32)>,
-    /// Id, subject and version. The subject implies the id's context.
+    /// The id, subject and number of each version. The subject implies the id's context.
     uses: BTreeSet<(i32, Name, i32)>,
     /// A subject and version, then the context and id of a schema that refers to it.
     referrers: BTreeSet<(Name, i32, Name, i32)>,
@@ -138,7 +138,7 @@ impl Store {
         Some(Stored { serial, entry })
     }
 
-    /// The entries that were created after `serial`, each with its own.
+    /// The entries that were created after `serial`, each with its serial.
     pub fn entries_after(&self, serial: u64) -> impl Iterator<Item = (u64, Entry)> {
         let keys = self.order.range((Excluded(serial), Unbounded));
         keys.filter_map(|(serial, key)| Some((*serial, self.get(key)?.entry)))
@@ -185,7 +185,8 @@ impl Store {
         last.filter(|((other, _), _)| &**other == context).map_or(0, |((_, id), _)| *id)
     }
 
-    /// An id that a context never had: the next one, or the first of the widest gap if an import took the last.
+    /// An id that a context never had: the next one or, if an import took the highest possible id,
+    /// the first of the widest gap.
     pub(super) fn free_id(&self, context: &str) -> Option<i32> {
         self.highest_id(context).checked_add(1).or_else(|| {
             let all =
@@ -295,7 +296,7 @@ impl Store {
         links.flat_map(|(_, _, context, id)| self.uses(context, *id))
     }
 
-    /// All that `references` lead to. A missing one is left out, for the parser to report.
+    /// Resolves `references` transitively. A missing one is left out, for the parser to report.
     pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<Referenced, Error> {
         let target = |context: &str, reference: &Reference| {
             (qualify(context, &reference.subject), reference.version)

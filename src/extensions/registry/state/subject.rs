@@ -1,13 +1,13 @@
 //! Subjects and their contexts.
 //!
-//! `:.NAME:orders` is the subject `orders` in the context `.NAME`. The default context is empty, and
-//! its subjects are stored without a prefix. A config or mode has a scope: a subject, a context
+//! `:.NAME:orders` is the subject `orders` in the context `.NAME`. The default context is empty,
+//! and its subjects are stored without a prefix. A config or mode has a scope: a subject, a context
 //! (`:.NAME:`), or the whole registry (empty).
 
 use super::{Error, code};
 use std::sync::Arc;
 
-/// A subject's name, with its context.
+/// The longest subject name, including its context.
 const SUBJECT_BYTES_MAX: usize = 1024;
 
 /// A subject, scope or context, in its stored form.

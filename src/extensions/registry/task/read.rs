@@ -1,4 +1,4 @@
-//! Schemas, versions and listings.
+//! Serves reads of schemas and versions, and listings.
 
 use super::Task;
 use crate::access::Rights;
@@ -85,8 +85,8 @@ impl Item {
     }
 }
 
-/// The context in which a request means an id: that of its path, or of its `subject`. A subject
-/// without a prefix may also be in another context.
+/// The context of the id in a request: that of its `subject` parameter, or of its path. If neither
+/// names one, it is the first context in which that subject has the id, or the default.
 fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
     let (own, name) = split_prefix(route.text("subject").unwrap_or_default());
     if let Some(context) = own.or(route.context.as_deref()) {
@@ -311,7 +311,7 @@ impl Lister {
         Ok(uses)
     }
 
-    /// `offset` and `limit`.
+    /// Reads the query parameters `offset` and `limit`.
     fn window(&self) -> Result<(usize, usize), Error> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let offset = self.route.number("offset")?;

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// `metadata` and `ruleSet` of one schema.
+/// The most bytes of a schema's `metadata`, and of its `ruleSet`.
 const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
 
 /// A request's body. Clients write null, 0 and -1 for what they leave out.
@@ -44,15 +44,16 @@ struct Sent {
     version: Option<i32>,
 }
 
-/// The same, parsed.
+/// The schema of a request, parsed.
 struct Candidate {
-    /// Only a schema that the subject lacks must be valid.
+    /// The result of strict parsing. Only a schema that is new to the subject must pass it.
     schema: Result<Schema, Error>,
-    /// Why not even a schema from another registry would parse.
+    /// The error of lenient parsing, which applies to schemas that a registry has accepted before.
     unparsable: Option<Error>,
     /// The forms in which it may be stored already. A new version gets the first.
     forms: Vec<Form>,
-    /// Those that version 0.1.1 stored, if they differ. They mislead Java, so a registration replaces them.
+    /// The forms that version 0.1.1 stored, if they differ. They mislead Java clients, so a
+    /// registration replaces them.
     former: Vec<Form>,
     basis: Basis,
 }
@@ -63,7 +64,7 @@ fn invalid(cause: impl std::fmt::Display) -> Error {
     Error::new(code::INVALID_SCHEMA, format!("Invalid schema: {cause}"))
 }
 
-/// Compact JSON with sorted keys; `None` if it holds nothing.
+/// Converts an annotation to compact JSON with sorted keys, or to `None` if it holds nothing.
 fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>, Error> {
     let Some(json) = json else { return Ok(None) };
     if json.get().len() > ANNOTATION_BYTES_MAX {
@@ -262,7 +263,7 @@ impl Task<'_> {
                     let context = context_of(&version.subject);
                     content.map(|content| Bundle::new(store, context, content)).transpose()
                 })?;
-                // It was hard-deleted meanwhile.
+                // The version may have been hard-deleted meanwhile.
                 let Some(old) = old else { continue };
                 let reasons = match old.parse() {
                     Ok(old) => purlin_schema::incompatibilities(&new, &old, level, policy),
@@ -292,7 +293,7 @@ impl Task<'_> {
         }
     }
 
-    /// `None` if the state changed during the checks.
+    /// Makes one attempt to register. Returns `None` if the state changed during the checks.
     async fn try_register(&self, subject: &Name, sent: &Sent) -> Result<Option<Item>, Error> {
         let mode = self.view.read(|store| Ok(store.mode(subject)))?;
         // Some clients write 0 for a missing id. Only an import can mean it.
@@ -311,7 +312,7 @@ impl Task<'_> {
             };
             let existing =
                 candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_it);
-            // Another layout of a version is as compatible as that version.
+            // A schema that is stored in a former form needs no new compatibility check.
             let is_held =
                 candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
@@ -322,7 +323,8 @@ impl Task<'_> {
                 predecessors(store, subject, level.unwrap_or(Level::None)),
             ))
         })?;
-        // In any mode, so that serializers that register their schema keep working.
+        // An existing version is returned in any mode, so that serializers that register keep
+        // working.
         if existing.is_some() {
             return Ok(existing);
         }

@@ -1,4 +1,4 @@
-//! `/config` and `/mode`.
+//! Serves `/config` and `/mode`, which read and change the settings of a scope.
 
 use super::Task;
 use crate::body::{from_json, to_json};
@@ -12,7 +12,8 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Confluent's settings that change what is registered. Ignoring one would mislead.
+/// Confluent's settings that change what is registered. They are refused, because ignoring one
+/// would mislead.
 const UNSUPPORTED: [&str; 6] = [
     "alias",
     "compatibilityGroup",
@@ -28,7 +29,7 @@ const UNSUPPORTED: [&str; 6] = [
 struct Update {
     #[serde(skip_serializing_if = "Option::is_none")]
     compatibility: Option<String>,
-    /// What GET calls it.
+    /// An alias of `compatibility`, which is the name that GET responds with.
     #[serde(skip_serializing)]
     compatibility_level: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 /// A known id is checked again after this long, which is how hard deletions reach the nodes.
 const REVALIDATE_MS: u64 = 2_000;
-/// Known ids on one node. The cache is emptied when it is full.
+/// The most ids that one node caches. The cache is emptied when it is full.
 const KNOWN_IDS_MAX: usize = 20_000;
-/// The texts behind their parsed schemas.
+/// The most bytes of the cached schemas' texts and subject names.
 const KNOWN_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// An id that is registered.
@@ -35,7 +35,7 @@ pub(super) struct Cache(Mutex<Entries>);
 
 #[derive(Debug, Default)]
 struct Entries {
-    /// With the time of the last check.
+    /// The cached responses, each with the time of its last check.
     known: HashMap<Lookup, (Arc<Known>, Instant)>,
     bytes: usize,
 }

@@ -35,12 +35,12 @@ use tokio::time::Instant;
 
 /// How long a batch waits for the registry before its producer is told to retry.
 const VALIDATION_MS_MAX: u64 = 2_000;
-/// After such a wait, other batches fail at once for this long, so that a request with many
-/// partitions waits only once.
+/// After a lookup has found the registry unavailable, further lookups fail at once for this long,
+/// so that a request with many partitions waits only once.
 const VALIDATION_PAUSE_MS: u64 = 250;
-/// How long a batch waits for that check. Without a response the id stays valid.
+/// How long a batch waits for a cached id to be checked again. Without a response it stays valid.
 const REVALIDATE_WAIT_MS: u64 = 100;
-/// Producers whose next batch must wait for one that they were told to retry.
+/// The most producers for which a postponed batch is remembered.
 const POSTPONED_MAX: usize = 10_000;
 
 /// One producer in one partition, during one leadership.
@@ -140,7 +140,8 @@ impl Validator {
         loop {
             let mut walk = |bytes: usize| {
                 let (records, count) = unpack_records(batch, bytes.min(DECOMPRESSED_BYTES_MAX))?;
-                // CPU time, so that a busy node refuses no batch that an idle one accepts.
+                // The limit is in CPU time, so that a busy node refuses no batch that an idle one
+                // accepts.
                 let begun = std::cell::LazyCell::new(usage::thread_time);
                 let is_late =
                     || *begun + Duration::from_millis(BATCH_CPU_MS_MAX) < usage::thread_time();
@@ -192,7 +193,7 @@ impl Validator {
             stale,
         ) {
             (Ok(found), _) => found,
-            // Producers keep working while the registry does not.
+            // The stale entry is used, so that producers keep working while the registry is down.
             (Err(error), Some(known)) if error.status() >= 500 => return Ok(Arc::clone(known)),
             (Err(error), _) if error.status() >= 500 => {
                 self.status.note(Some(&error));

@@ -19,17 +19,18 @@ const PREFIX_BYTES: usize = 5;
 /// The checks of one batch.
 pub(super) struct Scan<'a> {
     cache: &'a Cache,
-    /// For keys, and for values.
+    /// The checks of keys and of values, each `None` if the topic does not validate them.
     parts: [Option<Part>; 2],
 }
 
-/// The checks of its keys or its values.
+/// The checks of a batch's keys, or of its values.
 struct Part {
     index: usize,
     subjects: Subjects,
     is_full: bool,
     ids: BTreeMap<SchemaId, SchemaLookup>,
-    /// A prefix that was accepted, if nothing behind a prefix matters.
+    /// The last accepted magic byte and id. It is set only if the payload is not checked, so that
+    /// records with the same prefix can be skipped.
     accepted_prefix: Option<[u8; PREFIX_BYTES]>,
     /// The last id and message path whose record name gave a subject of that id.
     accepted_name: Option<(SchemaId, Vec<u32>)>,
@@ -91,7 +92,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The batch is valid if the result is empty.
+    /// Checks the records against the known ids. The batch is valid if none is rejected and no id
+    /// is missing.
     pub(super) fn pass(
         &mut self,
         mut records: &[u8],
@@ -142,7 +144,7 @@ impl Part {
         self.ids.insert(id, SchemaLookup::Requested);
     }
 
-    /// Also succeeds for an id that is added to `missing`, or is in it.
+    /// Checks one key or value. An id that awaits a lookup in `missing` passes for now.
     fn check(
         &mut self,
         cache: &Cache,
@@ -190,7 +192,7 @@ impl Part {
             }
             self.accepted_name = Some((id, body.path.clone()));
         }
-        // With a missing id, another pass follows.
+        // The payload is not checked while an id is missing, because another pass follows.
         if self.is_full && missing.is_empty() {
             schema.validate_within(&body, budget).map_err(|error| explain(&error))?;
         }
