@@ -15,7 +15,7 @@ const FILES: &str = "the files";
 #[serde(default)]
 struct BadRun {
     records: u64,
-    /// Those of them that had passed the filter.
+    /// How many of these records had passed the filter.
     refused: u64,
 }
 
@@ -35,7 +35,7 @@ impl BadRun {
 pub struct BadRuns(BTreeMap<String, BadRun>);
 
 impl BadRuns {
-    /// The source and the length of the longest.
+    /// Returns the source and the length of the longest run.
     pub fn longest(&self) -> Option<(&str, u64)> {
         let lengths = self.0.iter().map(|(source, run)| (source.as_str(), run.records));
         lengths.max_by_key(|(_, length)| *length)

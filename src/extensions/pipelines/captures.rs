@@ -17,10 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The notes are the positions `TOPIC/PIPELINE/TABLE` of this name, which no pipeline can have.
+/// The notes are stored as the positions `TOPIC/PIPELINE/TABLE` of a pipeline with this name, which
+/// no real pipeline can have.
 const NOTES: &str = "_captures";
 
-/// With a table or [`ALL_TABLES`], the position by which a capture is asked for a new copy.
+/// The prefix of a position that asks a source for a new copy. A table's name or [`ALL_TABLES`]
+/// follows it.
 pub(super) const REQUEST_PREFIX: &str = "recopy/";
 pub(super) const ALL_TABLES: &str = "*";
 
@@ -44,7 +46,7 @@ struct Note {
     is_current: bool,
 }
 
-/// What the topic of a table has had before a source starts.
+/// Whose events a table's topic has received before a source starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Past {
     /// It has had this source's events of the table, or none.
@@ -181,7 +183,7 @@ impl Captures {
         let names: Vec<&str> = known.keys().map(String::as_str).collect();
         loop {
             tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
-            // The writer reports an outage.
+            // The error is ignored, because the writer reports an outage.
             let _ = self.cluster.refresh(Some(names.as_slice())).await;
             for (topic, id) in &known {
                 if self.cluster.topic(topic).is_some_and(|info| info.id != *id) {

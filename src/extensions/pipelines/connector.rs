@@ -41,13 +41,13 @@ pub struct Context {
     pub(crate) has_topic_per_table: bool,
     /// The sink's topic, as the file names it.
     pub(crate) sink_topic: Option<String>,
-    /// When a source is opened: the notes on captured tables.
+    /// The notes on captured tables. They are set only when a source is opened.
     pub(crate) captures: Option<Captures>,
     /// Without a dead-letter topic, a bad record stops the pipeline.
     pub has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.
     pub(crate) types_cells: bool,
-    /// During a check, takes the records that a source can read without any effect.
+    /// During a check, the source sends here the records that it can read without side effects.
     pub(crate) preview: Option<tokio::sync::mpsc::Sender<Vec<Record>>>,
     /// Lag and other gauges, for `describe` and the metrics.
     pub report: Arc<Report>,
@@ -113,7 +113,7 @@ pub(crate) trait Source: Send {
     /// only together with the source.
     fn read(&mut self) -> Reply<'_, Batch>;
 
-    /// The tables that get their topics at once, since one sink may wait for all of those.
+    /// The tables whose topics are created at the start, because a sink may wait for all of them.
     fn described_tables(&self) -> Vec<String> {
         Vec::new()
     }
@@ -129,18 +129,19 @@ pub(crate) struct Batch {
     /// The positions at which a record of this batch is read next. With it, a pipeline that stops at
     /// a bad record first commits the records before it.
     pub(crate) positions_before: Option<PositionsBefore>,
-    /// Of an empty batch.
+    /// What the source still holds back. It applies only to an empty batch.
     pub(crate) rest: Rest,
 }
 
-/// What a source that has caught up has not sent. It decides how a run to the end ends.
+/// The input that a source still holds back although it has caught up. It decides how the pipeline
+/// ends if it is to stop at the end of its input.
 #[derive(Default)]
 pub(crate) enum Rest {
     #[default]
     Nothing,
-    /// It follows within a bounded time.
+    /// The source will send more within a bounded time.
     Soon,
-    /// The text names it, without values of records.
+    /// The source holds input back. The text describes that input, and quotes no record.
     Withheld(String),
 }
 
@@ -156,14 +157,14 @@ pub struct CommitInterval {
 }
 
 impl CommitInterval {
-    /// For a sink whose commits are cheap.
+    /// The interval of a sink whose commits are cheap.
     pub const SHORT: Self = Self {
         default: Duration::from_millis(COMMIT_INTERVAL_MS_DEFAULT),
         min: Duration::from_millis(1),
         max: Duration::from_millis(limits::COMMIT_INTERVAL_MS_MAX),
     };
 
-    /// For a table, in which every commit leaves files.
+    /// The interval of a table sink, in which every commit leaves files.
     pub const TABLE: Self = Self {
         default: Duration::from_secs(60),
         min: Duration::from_millis(100),
@@ -208,7 +209,8 @@ pub trait SinkConnector: Send + Sync {
         false
     }
 
-    /// The forms that it takes, if it reads values as rows. Its check then gets [`Context::sample`].
+    /// The Kafka Connect formats that the sink accepts, if it reads values as rows. Its check then
+    /// gets [`Context::sample`].
     fn dialect(&self) -> Option<Dialect> {
         None
     }
@@ -236,7 +238,7 @@ pub trait SinkConnector: Send + Sync {
 pub struct Rewrite<'a> {
     /// Whether to count the files, and change nothing.
     pub is_dry_run: bool,
-    /// Gets the figures so far.
+    /// The callback that receives the totals so far.
     pub progress: &'a (dyn Fn(&Rewritten) + Sync),
 }
 
@@ -255,9 +257,9 @@ pub struct Rewritten {
     pub examined: u64,
     /// The files that were written again.
     pub files: u64,
-    /// The former size of those.
+    /// The size of those files before the rewrite.
     pub bytes: u64,
-    /// The files that need it too, but that this pipeline cannot rewrite.
+    /// The files that also need a rewrite, but that this pipeline cannot rewrite.
     pub left: u64,
 }
 
@@ -337,7 +339,8 @@ pub struct Bookmark {
 pub struct Basis {
     /// At the end of this leader epoch, the log had all records that the sink has read.
     pub leader_epoch: i32,
-    /// The topic's partitions when the sink first stored a basis. It owes the later ones from offset 0.
+    /// The topic's partition count when the sink first stored a basis. The sink must read
+    /// partitions that were added later from offset 0.
     pub partitions: i32,
     /// The sink needs no tombstone below this offset: it has never read the records that they delete.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -357,7 +360,7 @@ pub struct Advance {
     pub from: Option<Offset>,
     /// The offset of the next record to read.
     pub to: Offset,
-    /// Replaces the stored one.
+    /// The basis that replaces the stored basis.
     pub basis: Option<Basis>,
 }
 

@@ -11,7 +11,7 @@ pub enum Error {
     /// The pipeline file is invalid.
     #[error("{0}")]
     Settings(String),
-    /// May pass: the runner backs off, and starts again from the stored position.
+    /// A temporary failure: the runner backs off, and starts again from the stored position.
     #[error("{0}")]
     Outage(String),
     /// Needs an operator: the pipeline stops.

@@ -34,14 +34,15 @@ const TARGET_KEYS: [&str; 3] = ["url", "table", "location"];
 /// The sinks' settings, by topic. There is at least one.
 pub(super) struct Fanout(BTreeMap<String, Branch>);
 
+/// The parsed sink of one topic.
 struct Branch {
     connector: Box<dyn SinkConnector>,
-    /// Its gauges, which the pipeline reports as sums.
+    /// The gauges of this sink. The pipeline reports their sums over all sinks.
     report: Arc<Report>,
 }
 
 impl Fanout {
-    /// `None` unless the name of the table has a placeholder.
+    /// Parses a sink for each topic. Returns `None` unless the table's name has a placeholder.
     pub(super) fn parse(
         settings: &Settings<'_>,
         topics: &[String],
@@ -99,7 +100,8 @@ impl Fanout {
     }
 }
 
-/// A dot would begin another level of a catalog's namespace.
+/// Fills in the placeholders for `topic`. Its dots are replaced, because a dot would begin another
+/// level of a catalog's namespace.
 fn expand(template: &str, topic: &str) -> String {
     let table = topic.rsplit('.').find(|part| !part.is_empty()).unwrap_or("_");
     template.replace(TABLE_PLACEHOLDER, table).replace(TOPIC_PLACEHOLDER, &topic.replace('.', "_"))
@@ -274,11 +276,12 @@ impl Outlet {
     }
 }
 
+/// The open sinks of all topics, which the runner uses as one sink.
 struct Outlets {
     /// Sorted by topic.
     outlets: Vec<Outlet>,
     report: Arc<Report>,
-    /// Of the records since the last commit. Each sink bounds only its own memory.
+    /// The bytes written to all sinks since the last commit. Each sink bounds only its own memory.
     bytes: usize,
     upkeep: Upkeep,
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Below the five seconds after which many servers close an idle connection.
+/// An idle connection is closed before the five seconds after which many servers close it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The setting `headers`.
@@ -47,7 +47,7 @@ impl Headers {
         Ok(Self(headers))
     }
 
-    /// With the values that their files have now.
+    /// Returns the headers, with the values that their secret files have now.
     pub fn current(&self) -> HeaderMap {
         self.0
             .iter()
@@ -81,7 +81,7 @@ pub fn build(ca_file: Option<&Path>, timeout: Duration) -> Result<Client, Error>
         .map_err(|error| Error::Fatal(format!("cannot set up HTTP: {}", cause(error))))
 }
 
-/// The system's store may be empty, since plain HTTP needs none.
+/// Loads the trusted certificates. The system's store may be empty, since plain HTTP needs none.
 fn roots(ca_file: Option<&Path>) -> Result<TrustStore, Error> {
     let Some(path) = ca_file else {
         return Ok(TrustStore::new(rustls_native_certs::load_native_certs().certs));

@@ -136,7 +136,8 @@ pub(super) fn total_lag(partitions: &[PartitionLag]) -> u64 {
     partitions.iter().map(|partition| partition.lag).sum()
 }
 
-/// `None` without topics, or if the cluster does not tell in time.
+/// Measures the lag of each partition. Returns `None` if there are no topics, or if the cluster
+/// fails to answer in time.
 pub(super) async fn partition_lags(
     cluster: &Arc<Cluster>,
     pipeline: &str,

@@ -34,7 +34,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// That the pipeline file is valid.
+    /// Returns the finding that the pipeline file is valid.
     pub fn valid(pipeline: &Pipeline) -> Self {
         let (source, sink) = pipeline.route.summaries();
         let steps = [
@@ -87,7 +87,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         }
         add("source", found.map(|info| exists(topic, info.partitions.len())));
     }
-    // A source that cannot be reached has its finding already.
+    // The error is ignored, because an unreachable source has been reported above.
     let sources = Sources::load(cluster, pipeline).await.unwrap_or_default();
     match &pipeline.route {
         Route::Export(source, sink) => {
@@ -134,8 +134,8 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
     findings
 }
 
-/// Fails at the first record that would stop a run. With dead letters, it counts the bad ones, and
-/// fails only if there are no others.
+/// Runs the source's preview through the steps, and fails at the first record that would stop a
+/// run. With dead letters, it counts the bad records, and fails only if all are bad.
 async fn rehearse(
     steps: Option<&mut Steps<'_>>,
     mut records: mpsc::Receiver<Vec<Record>>,
@@ -275,7 +275,8 @@ async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
     Ok(context.report.status().external_state)
 }
 
-/// Uses the source's transactional id, which fences an instance that is still running.
+/// Removes the pipeline's entries from the state topic. It uses the source's transactional id,
+/// which fences an instance that is still running.
 async fn delete_stored(cluster: &Arc<Cluster>, name: &str) -> Result<(), Error> {
     let mut producer = writer::producer(cluster, store::client_name(name), 0, None).await?;
     let stored = store::load(cluster, name, View::Complete).await?;

@@ -1,4 +1,4 @@
-//! Where a record was read. Both records and errors name that.
+//! Where a record was read from, as records and errors carry it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// The topic and the partition, if it is from one.
+    /// The topic and the partition, if the record was read from a topic.
     pub fn partition(&self) -> Option<(&Arc<str>, i32)> {
         match self {
             Self::Topic { topic, partition, .. } => Some((topic, *partition)),

@@ -20,9 +20,9 @@ use purlin_records::time;
 use std::path::Path;
 use std::time::Duration;
 
-/// Key, value and headers of one record, unless `max_record_bytes` is set.
+/// The most bytes in a record's key, value and headers, unless `max_record_bytes` is set.
 const RECORD_BYTES_DEFAULT: usize = 1024 * 1024;
-/// Dead letters in a row of a keyed sink, unless `max_consecutive` is set.
+/// The most consecutive dead letters that a keyed sink allows, unless `max_consecutive` is set.
 const KEYED_BAD_RUN_DEFAULT: u64 = 100;
 
 /// A valid pipeline.
@@ -54,29 +54,31 @@ pub(super) struct TopicSource {
     pub(super) skips_deleted: bool,
     /// Whether a sink continues at an offset that may be from another history of the log.
     pub(super) trusts_offsets: bool,
-    /// `None` for the earliest offsets.
+    /// Where a new pipeline begins. `None` means the earliest offsets.
     pub(super) start: Option<Start>,
     pub(super) moved_keys: MovedKeys,
-    /// `None` leaves it to the kind of sink.
+    /// What to do with rows that the source sends again. `None` leaves it to the kind of sink.
     pub(super) repeated_rows: Option<RepeatedRows>,
-    /// For those that may also be new. `None` stops a pipeline that skips the others.
+    /// What to do with rows that may or may not be repeats. With `None`, such a row stops a
+    /// pipeline that skips repeats.
     pub(super) doubtful_rows: Option<RepeatedRows>,
 }
 
 /// Where a new pipeline begins.
 pub(super) struct Start {
-    /// As the file has it.
+    /// The setting's text in the pipeline file.
     pub(super) setting: String,
     pub(super) at: StartAt,
 }
 
-/// What a keyed sink does about a key in several partitions whose order nothing tells.
+/// What a keyed sink does if a key occurs in several partitions, and their order is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MovedKeys {
     Stop,
-    /// It goes by the timestamps.
+    /// The sink orders the key's records by their timestamps.
     Continue,
-    /// It does not look for such keys, and only keeps to the recorded ends.
+    /// The sink does not look for such keys. It only respects the end offsets that were recorded
+    /// when partitions were added.
     Ignore,
 }
 
@@ -91,12 +93,13 @@ pub(super) enum RepeatedRows {
 pub(super) struct TopicSink {
     /// May contain [`TABLE_PLACEHOLDER`].
     pub(super) topic: String,
-    /// For a topic that has to be created.
+    /// The partition count, if the topic has to be created.
     pub(super) partitions: Option<i32>,
     /// Whether it gets records that its retention will delete at once.
     pub(super) takes_expired: bool,
 }
 
+/// One end of a pipeline: its source or its sink.
 enum End<T, C: ?Sized> {
     Topic(T),
     Webhook(Box<Webhook>),

@@ -20,7 +20,7 @@ pub struct Record {
     pub numbers: Vec<u32>,
     /// The schema that the value was decoded with, unless jq has replaced the value.
     pub value_schema: Option<Arc<WriterSchema>>,
-    /// The same for the key.
+    /// The schema that the key was decoded with.
     pub key_schema: Option<Arc<WriterSchema>>,
     /// The headers, in order.
     pub headers: Vec<Header>,
@@ -28,7 +28,7 @@ pub struct Record {
     pub timestamp_ms: Option<i64>,
     /// Where it was read.
     pub origin: Origin,
-    /// Its number among jq's results for that origin, from 0.
+    /// The index of this record among the results that jq made of one input record.
     pub result: u32,
     /// Why it is a bad record. The value then holds as much as is available.
     pub fault: Option<Box<str>>,
@@ -43,11 +43,11 @@ pub struct Record {
 /// How a record's key relates to the one in its topic, which a later tombstone will have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyHistory {
-    /// It is that key.
+    /// The key is the one in the topic.
     Unchanged,
-    /// The filter `key` has replaced this one.
+    /// The filter `key` has replaced the key. This holds the original.
     Replaced(Box<Option<Bytes>>),
-    /// It is a result of the filter `tombstone_key`.
+    /// The key is a result of the filter `tombstone_key`.
     Mapped,
 }
 
@@ -58,7 +58,7 @@ pub enum FaultStage {
     Output,
     /// In the filter, or before it.
     Filter,
-    /// The same, but the filter has dropped a record since the last bad one.
+    /// As `Filter`, but the filter has dropped a record since the last bad one.
     FilterAfterDrop,
 }
 

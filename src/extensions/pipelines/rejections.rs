@@ -3,8 +3,8 @@
 use super::error::{Error, shorten};
 use super::record::Record;
 
-/// Describes the records of a sample that a sink has rejected, by index and cause. A few fail no
-/// check, but a pipeline that would write no row is broken.
+/// Describes the records of a sample that a sink has rejected, which `bad` gives by index and
+/// cause. A few bad records only yield a warning. It fails if the pipeline would write no row.
 pub fn check_rejections(
     sample: &[Record],
     bad: &[(usize, String)],
@@ -15,7 +15,8 @@ pub fn check_rejections(
     summarize_bad(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
 }
 
-/// Tombstones pass nearly every step, so they do not show that a pipeline works.
+/// Counts the records with a value. Tombstones pass nearly every step, so they do not show that a
+/// pipeline works.
 pub(super) fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
     records.into_iter().filter(|record| record.value.is_some()).count()
 }

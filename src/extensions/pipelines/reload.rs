@@ -78,12 +78,13 @@ impl Reloads {
         })
     }
 
-    /// Has them loaded again, since one may have been stored.
+    /// Drops the cached reloads, because a new one may have been stored.
     pub(super) fn forget(&mut self) {
         self.loaded = None;
     }
 
-    /// Applying it to the same records again changes nothing.
+    /// Removes the records that precede the copy, and unmarks the copy's rows as repeats. It is
+    /// idempotent.
     pub(super) async fn apply(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
         if self.loaded.is_none() && input.iter().any(|record| table_of(record).is_some()) {
             self.loaded = Some(Box::pin(load(&self.cluster, &self.pipeline)).await?);
@@ -134,7 +135,7 @@ fn require_beginning(reloads: &BTreeMap<String, Reload>, record: &Record) -> Res
 
 /// What a record is to a sink that begins at a later copy.
 enum Role {
-    /// The copy has its effect.
+    /// The copy already includes the record's effect.
     Needless,
     /// It is a row of the copy.
     Row,

@@ -17,29 +17,31 @@ use std::sync::Arc;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
     pub(super) topic_id: String,
-    /// By partition.
+    /// The end offset of each partition.
     pub(super) ends: Vec<Offset>,
 }
 
 impl Backlog {
-    /// Among the pipeline's positions.
+    /// Returns the backlog's key among the pipeline's positions.
     pub(super) fn key(topic: &str) -> String {
         format!("backlog/{topic}")
     }
 }
 
+/// The step that removes repeated rows from a pipeline's output.
 pub(super) struct Repeats {
     cluster: Arc<Cluster>,
     pipeline: String,
-    /// Whether the pipeline's file asks for it.
+    /// Whether the pipeline file sets `repeated_rows`.
     is_requested: bool,
     doubtful_rows: Option<RepeatedRows>,
-    /// The topics with repeated rows, and the offsets from which on those are known to be needless.
+    /// The topics in which repeated rows were seen. Each has the offsets, by partition, from which
+    /// such rows are safe to skip.
     checked: Vec<(Arc<str>, Vec<Offset>)>,
 }
 
 impl Repeats {
-    /// `None` if the pipeline's sink is to get them.
+    /// Returns `None` if the pipeline's sink is to get repeated rows.
     pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
         let source = pipeline.route.topic_source().filter(|_| pipeline.route.skips_repeats())?;
         Some(Self {
@@ -122,7 +124,7 @@ impl Repeats {
     }
 
     async fn backlog(&self, topic: &str) -> Result<Vec<Offset>, Error> {
-        // `connect check` may precede every run.
+        // The state topic may not exist yet, because `connect check` can precede the first run.
         if topics::find(&self.cluster, store::STATE_TOPIC).await?.is_none() {
             return Ok(Vec::new());
         }

@@ -42,7 +42,7 @@ impl State {
         }
     }
 
-    /// Whether a process is there.
+    /// Whether a process runs the instance in this state.
     pub(crate) fn is_alive(self) -> bool {
         self <= Self::Retrying
     }
@@ -56,7 +56,7 @@ pub struct Counts {
     pub read: u64,
     /// Records given to the sink.
     pub written: u64,
-    /// Their keys, values and headers.
+    /// The bytes in the keys, values and headers of the written records.
     pub written_bytes: u64,
     /// Records sent to the dead-letter topic.
     pub dead_letters: u64,
@@ -81,7 +81,7 @@ impl Work {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stuck {
-    /// Their number.
+    /// The number of such records.
     pub records: u64,
     /// Whether so many records have gathered behind them that some partition is not read.
     pub blocks_reading: bool,
@@ -89,7 +89,7 @@ pub struct Stuck {
     pub full_partitions: Vec<String>,
     /// Whether some of them are bad, and wait because of `max_consecutive`.
     pub is_paused: bool,
-    /// The first few.
+    /// The oldest few of the stuck records.
     pub oldest: Vec<StuckRecord>,
 }
 
@@ -121,7 +121,7 @@ pub struct Status {
     pub topics: Vec<String>,
     /// What the connector keeps outside the cluster.
     pub external_state: Option<String>,
-    /// Its work.
+    /// The work that the instance has committed.
     pub counts: Counts,
     /// Commits since it started.
     pub commits: u64,
@@ -178,7 +178,7 @@ impl Status {
 #[derive(Debug, Default)]
 pub struct Report {
     status: Mutex<Status>,
-    /// Those of the status, with the records since the last commit.
+    /// The runs of bad records. Unlike those in `status`, they include uncommitted records.
     runs: Mutex<BadRuns>,
     help: Mutex<BTreeMap<&'static str, &'static str>>,
     unfinished: Mutex<Vec<String>>,
@@ -246,13 +246,14 @@ impl Report {
         act(&mut self.runs.lock())
     }
 
-    /// The records that were counted in runs will not be read again.
+    /// Copies the runs of bad records to the status, because their records will not be read again.
     pub(super) fn commit_runs(&self) {
         let runs = self.runs.lock().clone();
         self.update(|status| status.bad_runs = runs);
     }
 
-    /// The records since the last commit will be read again, and must not count twice.
+    /// Resets the runs of bad records to the last commit. The records since then will be read
+    /// again, and must not count twice.
     pub(super) fn rewind_runs(&self) {
         let runs = self.status.lock().bad_runs.clone();
         *self.runs.lock() = runs;
@@ -272,7 +273,7 @@ impl Report {
         });
     }
 
-    /// A commit to a sink other than a topic.
+    /// Counts a commit to a sink other than a topic.
     pub(super) fn exported(&self, work: Work) {
         self.committed(work.counts);
         self.update(|status| {
@@ -295,7 +296,8 @@ impl Report {
         self.set_last_error(cause);
     }
 
-    /// Readers of the status may have no access to the records, so `cause` quotes none.
+    /// Stores an error in the status. `cause` must quote no record, because readers of the status
+    /// may have no access to the records.
     pub fn set_last_error(&self, cause: &str) {
         self.update(|status| {
             status.last_error = Some(shorten(cause));

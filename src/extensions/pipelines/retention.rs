@@ -30,7 +30,7 @@ pub(super) struct Sources {
 /// A topic, with all that decides when a record in it expires.
 pub(super) struct Keeper {
     topic: Topic,
-    /// A restored topic keeps its records for longer by these.
+    /// The pauses by which a restored topic keeps its records longer.
     pauses: Pauses,
 }
 
@@ -40,7 +40,7 @@ impl Keeper {
         Ok(Self { topic, pauses: Pauses::of(&configs.unwrap_or_default()) })
     }
 
-    /// Its `retention.ms`. An unknown one may be unlimited.
+    /// Returns the topic's `retention.ms`. An unknown retention counts as unlimited.
     fn retention_ms(&self) -> i64 {
         self.topic.retention.as_ref().map_or(UNLIMITED, |retention| retention.ms.value)
     }
@@ -54,7 +54,7 @@ impl Keeper {
 }
 
 impl Sources {
-    /// Leaves out the topics that do not exist.
+    /// Loads the retention of the source topics, and leaves out those that do not exist.
     pub(super) async fn load(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Result<Self, Error> {
         let is_plain_copy = pipeline.transform.is_none()
             && !pipeline.schemas.decodes()
@@ -94,14 +94,16 @@ impl Sources {
         topic
     }
 
-    /// The pauses of the source that has most, for all offsets: a copy numbers its records anew.
+    /// Returns the pauses of the source that has the most. They are made to cover all offsets,
+    /// because copied records get new offsets.
     fn pauses(&self) -> Option<String> {
         let all = self.topics.iter().map(|source| &source.pauses);
         let most = all.max_by_key(|pauses| pauses.count())?;
         (most.count() > 0).then(|| most.for_all_offsets().value())
     }
 
-    /// The limit at which so many partitions hold as much as all sources, and one as much as any of theirs.
+    /// Returns a `retention.bytes` at which `partitions` partitions hold as much as all sources
+    /// together, and each holds at least as much as any source partition.
     fn bytes_for(&self, partitions: i32) -> Option<Limit> {
         let largest = self.retentions().map(|retention| retention.bytes).max()?;
         let sizes = self.topics.iter().filter_map(|Keeper { topic, .. }| {

@@ -10,13 +10,13 @@ pub(super) const UNLIMITED: i64 = i64::MAX;
 const COMPACTION_CONFIGS: [&str; 3] =
     ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
 
-/// What the configs of one topic say.
+/// The retention and compaction configs of one topic.
 #[derive(Debug, Clone)]
 pub(super) struct Retention {
     pub(super) ms: Limit,
-    /// For each partition.
+    /// The size limit of each partition.
     pub(super) bytes: Limit,
-    /// Empty unless the topic is compacted.
+    /// The topic's own compaction configs. The list is empty unless the topic is compacted.
     pub(super) compaction: Vec<(String, String)>,
 }
 

@@ -18,7 +18,7 @@ use std::sync::{Arc, Once};
 /// The sections `[decode]`, `[encode]` and `[schema_registry]`.
 #[derive(Default)]
 pub(super) struct Schemas {
-    /// `None` is the cluster's own registry.
+    /// An external registry. `None` selects the cluster's own registry.
     outside: Option<Outside>,
     decoded: Vec<Part>,
     /// Whether a key or value that names no schema passes unchanged.
@@ -33,7 +33,7 @@ pub(super) struct Schemas {
 
 /// How the encoders read values that are rows of text.
 struct Rows {
-    /// Unless a transform sets the key.
+    /// The column that is the key. It is `None` if a transform sets the key.
     key_column: Option<String>,
     key_format: CellFormat,
     format: CellFormat,
@@ -186,7 +186,7 @@ impl Schemas {
         }))
     }
 
-    /// After [`Self::open`], tests what that has not, and says what was found.
+    /// Tests the registry where [`Self::open`] has not, and returns one line for each finding.
     pub(super) async fn check(&self) -> Result<Vec<String>, Error> {
         if !self.uses_registry() {
             return Ok(Vec::new());

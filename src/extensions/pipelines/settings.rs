@@ -27,7 +27,7 @@ pub struct LiveSecret {
 enum SecretSource {
     Variable(String),
     File(PathBuf),
-    /// It may have references to variables and files.
+    /// A string, which may have references to variables and files.
     Text(Secret),
 }
 
@@ -42,7 +42,8 @@ impl SecretSource {
 }
 
 impl LiveSecret {
-    /// A file that is missing or empty, as during its rotation, keeps its value.
+    /// Reads the secret again. If its file is missing or empty, as during a rotation, it returns
+    /// the last value.
     pub fn current(&self) -> Secret {
         let read = self.source.read().ok();
         let mut last = self.last.lock();
@@ -350,7 +351,8 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
     Ok(purlin_base::encoding::decode(&bytes).map_err(io::Error::other)?.into_owned())
 }
 
-/// A path whose first part exists is local: an earlier release may have created it.
+/// Says why `path` looks like a Windows path, a URL or a remote path. A path whose first part
+/// exists is local, because an earlier release may have created it.
 fn foreign_path(path: &str) -> Option<&'static str> {
     let first = path.split('/').next().unwrap_or_default();
     match first.split_once(':') {

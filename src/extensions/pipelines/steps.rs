@@ -28,7 +28,7 @@ pub(super) struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// Fetches the schemas to encode with.
+    /// Sets up the steps, and fetches the schemas to encode with.
     pub(super) async fn open(
         pipeline: &'a Pipeline,
         cluster: &Arc<Cluster>,

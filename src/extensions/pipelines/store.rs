@@ -29,8 +29,9 @@ pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
 /// Starts the names of the positions that are copies of the group's offsets.
 pub(super) const OFFSET_PREFIX: &str = "offset/";
 
-/// A dead instance's open transaction delays only the pipelines in its partition. This number is
-/// part of the format: partitions that are added later stay unused.
+/// The partition count of the state topic. A dead instance's open transaction delays only the
+/// pipelines in its partition. This number is part of the format: partitions that are added later
+/// stay unused.
 const PARTITIONS: i32 = 8;
 
 /// Small segments are compacted soon, which keeps the start of a pipeline quick.
@@ -43,7 +44,7 @@ pub(super) enum Entry<'a> {
     Position(&'a str),
     /// The run that reads the source.
     Owner,
-    /// An instance.
+    /// The status of the instance with this name.
     Status(&'a str),
 }
 
@@ -60,7 +61,8 @@ impl Stored {
         self.positions.is_empty() && self.owner.is_none() && self.statuses.is_empty()
     }
 
-    /// Unknown kinds are from a later release, and are skipped.
+    /// Applies one record of the state topic. Unknown kinds are from a later release, and are
+    /// skipped.
     fn apply(&mut self, kind: &str, name: &str, value: Option<&[u8]>) -> serde_json::Result<()> {
         match (kind, value) {
             ("position", Some(json)) => {

@@ -21,7 +21,7 @@ pub(super) struct Topic {
     pub(super) is_compacted: bool,
     /// Whether retention deletes records; unknown without permission to read the settings.
     pub(super) expires: Option<bool>,
-    /// Unknown in the same case.
+    /// The topic's retention. It is `None` without permission to read the configs.
     pub(super) retention: Option<Retention>,
     /// Whether the broker replaces the timestamp of each record with its own time.
     pub(super) sets_timestamps: bool,
@@ -67,7 +67,8 @@ pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Top
     find(cluster, &topic.name).await?.ok_or_else(pending)
 }
 
-/// Those of `keys` that have a value, hidden ones too. `None` without permission to read them.
+/// Returns the topic's configs among `keys` that have a value, including hidden ones. Returns
+/// `None` without permission to read them.
 pub(super) async fn configs(
     cluster: &Cluster,
     topic: &str,
@@ -92,7 +93,8 @@ pub(super) async fn configs(
     Ok(Some(values))
 }
 
-/// The topics from which one was restored. `None` without permission to read its configs.
+/// Returns the topics from which `topic` was restored, or `None` without permission to read its
+/// configs.
 pub(super) async fn ancestors(
     cluster: &Cluster,
     topic: &str,

@@ -9,7 +9,7 @@ use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Earlier names and types of a table's columns that a source tells its sinks about.
+/// The most earlier names and types of a table's columns that a source tells its sinks about.
 const FORMER_COLUMNS_MAX: usize = 64;
 
 /// All changes since the table was first copied, because a sink may skip some of the copies.
@@ -19,7 +19,7 @@ pub struct Alteration {
     /// The names that no column has any more, each with the column's new name unless it was dropped.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub gone: BTreeMap<String, Option<String>>,
-    /// By the columns' present names.
+    /// The changes of type, by the columns' present names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retyped: BTreeMap<String, Retyping>,
     /// The types that the names in `gone` have had. Only the source needs them, until a name returns.
@@ -65,7 +65,7 @@ impl Alteration {
         found
     }
 
-    /// Whether a record has one.
+    /// Whether a record carries an alteration in its headers.
     pub(crate) fn is_in(record: &Record) -> bool {
         header(record).is_some()
     }
@@ -82,7 +82,7 @@ impl Alteration {
         Header { key: key.into(), ..Self { gone, ..Self::default() }.to_header(None) }
     }
 
-    /// The header that tells sinks of this, and of the `table` as it is now.
+    /// Returns the header that tells sinks of this alteration, and of the `table` as it is now.
     pub(crate) fn to_header(&self, table: Option<Description>) -> Header {
         let reported = Self { table, former_types: BTreeMap::new(), ..self.clone() };
         let json = serde_json::to_vec(&reported).expect("invariant: it has only text keys");
@@ -109,7 +109,7 @@ impl Alteration {
             let number = old.column(name).filter(|_| is_same_table)?.number;
             new.columns.iter().find(|column| column.number == number)
         };
-        // Earlier changes give way first, so that the header stays small.
+        // Entries of earlier changes are dropped first, so that the header stays small.
         while self.gone.len() > FORMER_COLUMNS_MAX && self.gone.pop_first().is_some() {}
         while self.retyped.len() > FORMER_COLUMNS_MAX && self.retyped.pop_first().is_some() {}
         for target in self.gone.values_mut() {

@@ -9,7 +9,7 @@ const KEYWORD: &str = "purlin.table";
 /// A table of the source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
-    /// In the table's order.
+    /// The columns, in the table's order.
     pub columns: Vec<SourceColumn>,
     /// The names of the key's columns. Empty if the table has no key.
     pub key: Vec<String>,
@@ -28,14 +28,14 @@ pub struct SourceColumn {
 /// A column's type, in the terms of each kind of copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnType {
-    /// As in SQL, such as `numeric(8,2)`.
+    /// The type as SQL spells it, such as `numeric(8,2)`.
     pub postgres: String,
-    /// As in the setting `columns`, such as `decimal(8,2)`.
+    /// The type as the setting `columns` spells it, such as `decimal(8,2)`.
     pub iceberg: String,
 }
 
 impl Description {
-    /// `None` unless `text` is a schema that the source has registered.
+    /// Extracts the description from a schema. Returns `None` unless the source has registered it.
     pub fn in_schema(text: &str) -> Option<Self> {
         Self::deserialize(serde_json::from_str::<Value>(text).ok()?.get(KEYWORD)?).ok()
     }
@@ -81,7 +81,8 @@ impl Description {
     }
 }
 
-/// Any column is null in the old row of a deletion.
+/// Returns the JSON Schema of a column. Every column is nullable, because any may be null in the
+/// old row of a deletion.
 fn value_schema(iceberg: &str) -> Value {
     match iceberg {
         "boolean" => json!({"type": ["boolean", "null"]}),

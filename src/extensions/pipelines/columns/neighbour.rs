@@ -1,4 +1,5 @@
-//! How a truncation tells of the other tables in its topic, of which no record may be left.
+//! The header by which a truncation names another table in its topic. A sink can thus learn of
+//! tables whose records have all expired.
 //!
 //! Each table names the next one by name, and the last names the first. So any truncation leads to all
 //! tables, while its size does not depend on their number.

@@ -1,4 +1,5 @@
-//! The mark of a new copy's events whose change the topic's other events have too.
+//! The headers that mark the events of a table's new copy, which repeat rows that the topic has
+//! already had.
 
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
@@ -15,6 +16,7 @@ pub(crate) fn copy_of(record: &Record) -> Option<&str> {
     str::from_utf8(header.value.as_deref()?).ok()
 }
 
+/// How certain it is that the topic has had the row before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repetition {
     Certain,

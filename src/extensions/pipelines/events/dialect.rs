@@ -17,7 +17,7 @@ pub const DELETED: &str = "__deleted";
 const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payload\"} wrapper; to \
     read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
 
-/// What to do about [`DELETED`].
+/// The advice in an error about rows that have [`DELETED`].
 pub(crate) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
     the rows for which it is true, add to [sink]: flattened_deletes = true";
 
@@ -107,7 +107,8 @@ impl DialectStep {
         }
     }
 
-    /// A missing setting is no fault of one record, so it makes no dead letter.
+    /// Unwraps the records, and fails at a form whose setting is missing. That is not the fault of
+    /// one record, so it makes no dead letter.
     pub(crate) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
         let Dialect { connect_json, flattened_deletes, unchanged_values, .. } = self.dialect;
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {

@@ -7,7 +7,7 @@ use super::Event;
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
 
-/// Keeps [`LogPosition::number`] through a transform.
+/// The header that keeps [`LogPosition::number`] through a transform.
 const HEADER: &str = "purlin.position";
 
 /// The bits of a position that count the bytes within a binlog file.
@@ -30,7 +30,7 @@ pub(super) enum Side {
 }
 
 impl LogPosition {
-    /// `None` for a row of a snapshot, which was not read from the log.
+    /// Returns the event's position, or `None` for a snapshot row, which was not read from the log.
     pub(super) fn in_event(event: &Event<'_>, time_ms: i64) -> Option<Self> {
         let source = &event.source;
         let in_binlog = || {
@@ -52,7 +52,8 @@ impl LogPosition {
         Header { key: HEADER.into(), value: Some(self.number.to_string().into()) }
     }
 
-    /// Positions start again on another server, so the times must not disagree with them.
+    /// Tells on which side of `truncation` this change is. Positions start again on another server,
+    /// so the result is unclear if the times disagree with them.
     pub(super) fn side_of(self, truncation: Self) -> Side {
         if self.time_ms == 0 || truncation.time_ms == 0 {
             return Side::Unclear;

@@ -65,7 +65,7 @@ pub struct Event<'a> {
     pub source: Object<'a>,
     pub source_position: Option<SourcePosition<'a>>,
     pub stand_ins: StandIns<'a>,
-    /// When the connector handled it, by the connector's clock.
+    /// When the connector handled the event, by the connector's clock.
     handled_us: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Event<'a> {
 /// An event's position in the stream of Purlin's source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourcePosition<'a> {
-    /// Sequences of different generations do not compare.
+    /// The source's generation. Sequences of different generations cannot be compared.
     pub generation: Cow<'a, str>,
     /// The commit's LSN, and the count within the transaction.
     pub sequence: (u64, i64),
@@ -149,8 +149,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// The columns that it names, as a list, if they are not `columns`. Rows would then merge, or
-    /// linger.
+    /// Returns the key's columns as a list, if they differ from `columns`. With such a key,
+    /// distinct rows would merge, or deleted rows would remain.
     pub fn other_columns<'b>(&self, columns: impl Iterator<Item = &'b str>) -> Option<String> {
         let Self::Columns(own) = self else { return None };
         let found: Option<usize> = columns.map(|name| own.get(name).map(|_| 1)).sum();

@@ -1,4 +1,5 @@
-//! Refuses a deletion that may have been overtaken by its key in another spelling. Pure.
+//! Refuses a deletion that a row with another spelling of the same key may have overtaken. The
+//! module does no I/O.
 //!
 //! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed scale
 //! stores both alike, so its row does not tell whose it is. The sink therefore notes the scales of the
@@ -22,7 +23,7 @@ struct Number {
     marks: String,
     /// The digits after the point.
     scale: usize,
-    /// The same without the zeros at the end.
+    /// The digits after the point, without trailing zeros.
     least_scale: usize,
 }
 

@@ -18,7 +18,8 @@ pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
 /// An event's position, in a form that outlasts its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequence {
-    /// Of Purlin's source: a checksum of the generation, the commit's LSN, and the count within it.
+    /// A position of Purlin's source: a checksum of the generation, the commit's LSN, and the count
+    /// within the transaction.
     Own(u32, u64, i64),
     /// Debezium's LSN, and the database's time.
     Lsn(u64, i64),

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 const OTHER_FORMS: [&str; 2] =
     ["\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"", "[\"__debezium_unavailable_value\"]"];
 
-/// The next step after any refusal here.
+/// The advice that ends each error about a stand-in.
 pub const REMEDY: &str = "give the source table REPLICA IDENTITY FULL, or leave that column out";
 
 /// Finds stand-ins at any depth of a value, without parsing it.
@@ -49,14 +49,14 @@ pub enum StandIns<'a> {
 }
 
 impl<'a> StandIns<'a> {
-    /// Of a record that is not an event.
+    /// Reads the stand-ins of a record that is not an event from its header.
     pub fn of_row(record: &'a Record) -> Self {
         let header = record.headers.iter().find(|header| header.key == UNCHANGED_HEADER);
         let list = header.and_then(|header| serde_json::from_slice(header.value.as_deref()?).ok());
         list.map_or(Self::Unknown, Self::Listed)
     }
 
-    /// Of an event that Debezium has flattened.
+    /// Returns the stand-ins of an event that Debezium has flattened.
     pub fn of_flattened(record: &'a Record) -> Self {
         match Self::of_row(record) {
             Self::Unknown => Self::Unlisted,

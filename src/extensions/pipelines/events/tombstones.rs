@@ -59,7 +59,7 @@ impl Tombstones {
         }
     }
 
-    /// Where a row with another key was read.
+    /// Returns where a row was read whose record key was not its key columns, if one was noted.
     fn evidence(self, marks: &Truncations, topic: &str) -> Option<String> {
         if marks.0.is_empty() {
             return None;

@@ -20,17 +20,18 @@ use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Keeps an event's [`Order`] through a transform.
+/// The header that keeps an event's [`Order`] through a transform.
 const SOURCE_POSITION_HEADER: &str = "purlin.place";
 
 const REMEDY: &str = "empty the table and load it again, from a topic with one partition";
 
+/// A pair of numbers whose meaning depends on its key, such as an LSN and a time.
 type Mark = (u64, i64);
 
 /// What orders an event among those of other partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order<'a> {
-    /// Of Purlin's source.
+    /// The position of an event of Purlin's source.
     Own(SourcePosition<'a>),
     /// `source.lsn` and `source.ts_ms`. A truncation locks its table, so LSNs order changes around it.
     Lsn(Mark),
@@ -88,9 +89,10 @@ fn clock(event: &Event<'_>) -> Option<Mark> {
 pub struct Arrival<'a> {
     record: &'a Record,
     order: Option<Order<'a>>,
-    /// A truncation with an LSN has this too, since the rows of an incremental snapshot have none.
+    /// The connector's time and `source.ts_ms`. A truncation with an LSN has them too, since the
+    /// rows of an incremental snapshot have no LSN.
     clock: Option<Mark>,
-    /// Only of an event that is ordered by the clock.
+    /// The position in the database's log. Only an event that is ordered by the clock has one.
     position: Option<LogPosition>,
     is_truncation: bool,
 }
@@ -114,8 +116,9 @@ impl<'a> Arrival<'a> {
         Self { record, order, clock, position, is_truncation: truncation.is_some() }
     }
 
-    /// If not, [`Truncations::admit`] admits it whatever the state. A foreign tombstone follows its
-    /// key's rows.
+    /// Whether the record must be ordered against truncations. If not, [`Truncations::admit`]
+    /// always admits it. Another producer's tombstone needs no order, because it follows its key's
+    /// rows.
     pub fn needs_order(&self) -> bool {
         let is_captured = || Name::in_header(self.record).is_some();
         if self.record.value.is_none() {
@@ -156,7 +159,7 @@ impl<'a> Arrival<'a> {
         }
     }
 
-    /// Whether it is of Debezium, and comes after that truncation.
+    /// Whether this is an event of Debezium that comes after `truncation`.
     fn follows(&self, truncation: &Self) -> bool {
         match self.lsn().zip(truncation.lsn()) {
             Some((own, other)) => own != other && is_up_to(other, own),
@@ -166,12 +169,14 @@ impl<'a> Arrival<'a> {
     }
 }
 
-/// LSNs start again in another database, and a clock can be wrong, so both must agree.
+/// Whether `event` is at or before `other`. LSNs start again in another database, and a clock can
+/// be wrong, so the LSN and the time must agree.
 fn is_up_to(event: Mark, other: Mark) -> bool {
     event.0 <= other.0 && event.1 <= other.1
 }
 
-/// By the connector's clock. That may have been set back, so the database's must not disagree.
+/// Whether `event` precedes `other` by the connector's clock. That clock may have been set back, so
+/// the database's time must not disagree.
 fn is_surely_before(event: Mark, other: Mark) -> bool {
     event.0 < other.0 && event.1 <= other.1
 }
@@ -206,12 +211,13 @@ pub(crate) fn is_raw_truncation_copy(record: &Record) -> bool {
     })
 }
 
-/// A truncate event has a key, because a compacted topic accepts no record without one.
+/// Returns the key of a truncate event. It needs one, because a compacted topic accepts no record
+/// without a key.
 pub(crate) fn truncation_key(table: &str) -> String {
     serde_json::json!({ "truncate": table }).to_string()
 }
 
-/// The source may have put a schema's id before the JSON.
+/// Strips the schema id that the source may have put before the JSON.
 pub(super) fn unframed(value: &[u8]) -> &[u8] {
     if let [0, _, _, _, _, json @ ..] = value { json } else { value }
 }
@@ -313,6 +319,7 @@ impl Truncations {
         Ok(!is_obsolete)
     }
 
+    /// Does the work of `admit` for an event of Debezium.
     fn admit_foreign(
         &mut self,
         topic: &str,
@@ -370,7 +377,7 @@ impl Truncations {
         Ok(true)
     }
 
-    /// Of the last truncation.
+    /// Returns the log position of the last truncation.
     fn position(&self, topic: &str) -> Option<LogPosition> {
         let (number, time_ms) = self.get(&format!("{topic}/position"))?;
         Some(LogPosition { number, time_ms })

@@ -18,21 +18,22 @@ use std::collections::VecDeque;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
-/// The schemas that are remembered. Each table has one for its keys, and one for its values.
+/// The most schemas that are cached. Each table has one for its keys, and one for its values.
 const SCHEMAS_MAX: usize = 64;
 const REMEMBERED_BYTES_MAX: usize = 256 << 10;
-/// Writing a decimal takes quadratic time. These hold every `numeric` that declares a precision.
+/// The size of a decimal is limited, because formatting takes quadratic time. This limit and the
+/// next allow every `numeric` that declares a precision.
 const DECIMAL_BYTES_MAX: usize = 1024;
 const SCALE_MAX: u64 = 16_383;
 
 /// The parts of a payload that need their schema.
 enum Encoding {
-    /// Its unscaled value in base64, with this scale.
+    /// A decimal with this scale, given as its unscaled value in base64.
     Decimal(i64),
     /// An object with `scale` and `value`.
     VariableDecimal,
     Date,
-    /// A count of so many nanoseconds.
+    /// A time of day, counted in units of this many nanoseconds.
     Time(i128),
     Timestamp(i128),
     Struct(Vec<(String, Encoding)>),
@@ -42,7 +43,7 @@ enum Encoding {
 
 #[derive(Default)]
 pub(super) struct Unwrapper {
-    /// By the schema's text, newest first.
+    /// The cached encodings by the schema's text, newest first.
     known: VecDeque<(Box<str>, Option<Encoding>)>,
 }
 
@@ -62,7 +63,8 @@ fn split(json: &[u8]) -> Option<(&RawValue, &RawValue)> {
 }
 
 impl Unwrapper {
-    /// A key or value without a wrapper stays, because each has a converter of its own.
+    /// Unwraps the key and the value. Either may lack a wrapper, because each has its own
+    /// converter.
     pub(super) fn unwrap_record(&mut self, record: &mut Record) {
         self.unwrap_part(&mut record.key);
         if let KeyHistory::Replaced(key) = &mut record.key_history {
@@ -181,7 +183,8 @@ fn decode_members<'a>(
     Some(text)
 }
 
-/// A whole number is not quoted, because a sink could take a string of digits for base64.
+/// Converts a decimal to JSON. A whole number is not quoted, because a sink could take a string of
+/// digits for base64.
 fn decimal(base64: &str, scale: i64) -> Option<String> {
     let bytes = STANDARD.decode(base64).ok()?;
     if !(1..=DECIMAL_BYTES_MAX).contains(&bytes.len()) || scale.unsigned_abs() > SCALE_MAX {
@@ -194,7 +197,7 @@ fn decimal(base64: &str, scale: i64) -> Option<String> {
     })
 }
 
-/// `None` outside the years 1 to 9999.
+/// Returns the time `nanos` after 1970, or `None` outside the years 1 to 9999.
 fn after_epoch(nanos: i128) -> Option<DateTime> {
     let seconds = i64::try_from(nanos / SECOND_NANOS).ok()?;
     let since = SignedDuration::new(seconds, (nanos % SECOND_NANOS) as i32);

@@ -16,7 +16,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
-/// Bytes of one unpacked archive.
+/// The most bytes that one archive may unpack to.
 const ARCHIVE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
 /// The start of an archive's key among the stored positions.
@@ -41,7 +41,8 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// `None` if it is gone, or if its original exists: then it may be incomplete.
+    /// Opens an archive. Returns `None` if it is gone, or if its original still exists, in which
+    /// case the archive may be incomplete.
     pub(super) fn open(entry: &Entry) -> io::Result<Option<Self>> {
         if entry.location().with_extension("").exists() {
             return Ok(None);

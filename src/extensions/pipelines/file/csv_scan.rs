@@ -13,10 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Bytes of rows that are read in all. Of later files, only the header and the first row are.
+/// The most bytes of rows that a check reads. Beyond that, it reads only the header and the first
+/// row of each file.
 const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Findings of each kind that are listed.
+/// The most findings of each kind that are listed.
 const LISTED_MAX: usize = 20;
 
 pub(super) struct CsvScan {

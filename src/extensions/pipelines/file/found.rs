@@ -31,6 +31,7 @@ impl Handle {
 pub(super) struct Found {
     pub(super) handle: Handle,
     pub(super) metadata: Metadata,
+    /// The mark after the file's first bytes, by which a later truncation is noticed.
     pub(super) peeked: Mark,
     /// The key of the archive that has the same content.
     pub(super) archive: Option<String>,

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub(super) struct OpenFiles {
     pub(super) followed: BTreeMap<FileId, Handle>,
-    /// Opened by the keeper, for the follower's next scan.
+    /// The files that the keeper has opened for the follower's next scan.
     pub(super) waiting: BTreeMap<FileId, Handle>,
-    /// Archives by key, until that is committed.
+    /// The open archives by key. Each stays until its key is committed.
     pub(super) archives: BTreeMap<String, Archive>,
     /// The keys of the archives in the keeper's last listing, which it need not open again.
     seen_archives: BTreeSet<String>,
@@ -33,7 +33,7 @@ pub(super) fn next_scan(started: Instant) -> Instant {
     Instant::now() + Duration::from_millis(limits::POLL_MS).max(10 * started.elapsed())
 }
 
-/// Scans whenever the follower is late, until it is dropped.
+/// Opens new files whenever the follower's scan is overdue. It runs until it is dropped.
 pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) {
     let grace = Duration::from_millis(limits::POLL_MS);
     loop {

@@ -14,7 +14,8 @@ use std::os::unix::fs::MetadataExt as _;
 pub(super) struct Times {
     born_ns: Option<i128>,
     modified_ns: i128,
-    /// Writing sets it, and so do renaming, deleting, and setting the mode, the owner or the other times.
+    /// The ctime. Writing sets it, and so do renaming, deleting, and setting the mode, the owner or
+    /// the other times.
     changed_ns: i128,
     is_deleted: bool,
 }

@@ -23,16 +23,17 @@ const OPTIONS: MatchOptions = MatchOptions {
 
 const COMPRESSED: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
 
-/// Symbolic links in a chain. Opening a longer one fails or follows the rest.
+/// The most symbolic links that are resolved in a chain. Opening a longer one fails or follows the
+/// rest.
 const LINKS_MAX: usize = 8;
 
 /// One entry of `paths`.
 #[derive(Debug, Clone)]
 pub(super) struct Glob {
     pub(super) text: String,
-    /// Also matches the rotated names.
+    /// The pattern with a final `*`, so that it also matches rotated names.
     widened: String,
-    /// The last component.
+    /// The pattern's last component, which matches the file name.
     name: Pattern,
 }
 
@@ -75,7 +76,7 @@ impl Entry {
     }
 }
 
-/// What the patterns lead to.
+/// The files that a listing of the patterns has found.
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) files: Vec<Entry>,

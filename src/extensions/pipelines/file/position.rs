@@ -45,9 +45,9 @@ pub(super) fn born_ns(metadata: &Metadata) -> Option<u64> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) offset: u64,
-    /// Of the first [`Self::window`] bytes.
+    /// The checksum of the first [`Self::window`] bytes.
     head_crc: u32,
-    /// Of the last [`Self::window`] bytes before the offset.
+    /// The checksum of the last [`Self::window`] bytes before the offset.
     tail_crc: u32,
 }
 
@@ -89,7 +89,8 @@ impl Mark {
         buffer.get(..self.window()).is_some_and(|tail| crc32c::crc32c(tail) == self.tail_crc)
     }
 
-    /// The mark `count` bytes later, for such a buffer.
+    /// Returns the mark `count` bytes later. `buffer` starts [`Self::window`] bytes before the
+    /// offset.
     pub(super) fn after(self, buffer: &[u8], count: usize) -> Self {
         let mut next = Self { offset: self.offset + count as u64, ..self };
         let end = self.window() + count;
@@ -156,7 +157,7 @@ impl Position {
         self.crc.map_or(Ok(true), |crc| Ok(checksum(file, self.mark.offset)? == crc))
     }
 
-    /// Returns whether that changed it.
+    /// Takes the path and the target from `entry`. Returns whether either has changed.
     pub(super) fn set_name(&mut self, entry: &Entry) -> bool {
         let path = entry.path.to_string_lossy();
         let target = entry.target.as_deref().map(Path::to_string_lossy);

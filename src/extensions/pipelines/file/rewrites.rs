@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io;
 use std::time::Instant;
 
-/// Comparisons take at most about this part of the time, since a growing file is compared again and again.
+/// The pause after a comparison is this many times its duration, because a growing file is compared
+/// again and again.
 const PAUSE_FACTOR: u32 = 10;
 
 /// Compares all that was read of one file with its checksum, after a change.

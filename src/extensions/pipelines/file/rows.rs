@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-/// Enough for the header and the first row of most files.
+/// The bytes that hold the header and the first row of most files.
 const START_BYTES: usize = 64 * 1024;
 
 /// Why a valid last row waits although the file has not changed.
@@ -56,13 +56,14 @@ pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Option<Options>, Erro
     Ok(is_csv.then_some(options))
 }
 
-/// What is known about the end of a piece.
+/// What is known about the end of the bytes that were fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The file goes on.
     Unknown,
     /// The file ends here, but has changed lately.
     Fresh,
+    /// The file ends here, and has been unchanged for `rotate_wait`.
     Settled,
     /// The writer has left the file for good.
     Final,

@@ -37,7 +37,8 @@ struct State {
     end: Mark,
     /// The next offset, by `TOPIC_ID/PARTITION`.
     offsets: BTreeMap<String, i64>,
-    /// By the same keys. A release before 0.1.3 drops them when it moves the offsets.
+    /// The basis of each offset, under the same keys. A release before 0.1.3 drops them when it
+    /// moves the offsets.
     #[serde(default)]
     bases: BTreeMap<String, Basis>,
 }
@@ -124,7 +125,7 @@ impl SinkConnector for FileSink {
 }
 
 impl FileSink {
-    /// A hidden file, which patterns such as `*` do not match.
+    /// Returns the path of a hidden file beside the output. Patterns such as `*` do not match it.
     fn beside(&self, kind: &str) -> PathBuf {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         self.path.with_file_name(format!(".{name}.purlin-{kind}"))
@@ -139,7 +140,8 @@ impl FileSink {
         }
     }
 
-    /// A second instance keeps retrying, and takes over when the first ends.
+    /// Takes the output's lock. A second instance keeps retrying, and takes over when the first
+    /// ends.
     fn lock(&self) -> Result<File, Error> {
         let path = self.beside("lock");
         let file = File::create(&path).map_err(|error| failure("create", &path, &error))?;
@@ -305,10 +307,10 @@ fn key_of(partition: &Partition) -> String {
     format!("{}/{}", partition.topic_id, partition.index)
 }
 
-/// The lock makes it the only writer, so [`Advance::from`] needs no check.
+/// The open file sink. The lock makes it the only writer, so [`Advance::from`] needs no check.
 struct Appender {
     output: Arc<Mutex<Output>>,
-    /// For the next commit.
+    /// The lines that the next commit appends.
     lines: Vec<u8>,
 }
 

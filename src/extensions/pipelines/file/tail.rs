@@ -66,7 +66,7 @@ pub(super) struct Tail {
     pub(super) stamp: Stamp,
     /// When a change was last noticed.
     pub(super) changed_at: Instant,
-    /// The same, but from before the file was opened if it has not changed since.
+    /// When the file was last written. Until it changes, this comes from its modification time.
     pub(super) written_at: Instant,
     /// Whether the last scan found it.
     pub(super) is_listed: bool,
@@ -79,7 +79,8 @@ pub(super) struct Tail {
     pub(super) is_held: bool,
     /// Whether its content must be compared with the position again.
     pub(super) is_suspect: bool,
-    /// Why the rest of the file is not read, as it continues a sentence about the file.
+    /// Why the rest of the file is not read. The text continues a sentence that starts with its
+    /// path.
     pub(super) refusal: Option<String>,
     rows: Rows,
     rewrites: Rewrites,
@@ -183,7 +184,8 @@ impl Tail {
     /// Moves the position past `count` new bytes of a fetched buffer.
     pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
         self.position.advance(buffer, count);
-        // With an older time, the next instance compares the content that this one has not.
+        // While a rewrite is suspected, the stored time stays old, so that the next instance
+        // compares the content.
         if self.position.crc.is_none() || !self.rewrites.is_suspected() {
             self.position.modified_ns = self.stamp.modified_ns.try_into().ok();
         }
@@ -242,7 +244,7 @@ impl Tail {
         let unread = self.unread_bytes();
         let mark = before.mark;
         let window = before.mark.window();
-        // The second size holds the largest record, and the line that ends it.
+        // The second size fits the largest record, and the line that ends it.
         for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
             let Some(buffer) = self.fetch(size)? else {
                 self.is_suspect = true;
@@ -251,7 +253,7 @@ impl Tail {
             let new = buffer.slice(window..);
             let has_all = (buffer.len() - window) as u64 == unread;
             let split = match &framing.csv {
-                // Its newlines are not single bytes.
+                // In UTF-16 and UTF-32, a newline is not a single byte.
                 None if mark.offset == 0 && is_wide(&buffer) => {
                     Err("is UTF-16 or UTF-32, and is not read; save it as UTF-8".to_owned())
                 }

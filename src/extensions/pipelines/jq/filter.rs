@@ -8,12 +8,13 @@ use purlin_records::jq::numbers::{self, Reading, Subject};
 use purlin_records::jq::program::{self, Compiled, evaluate};
 use std::io::Write as _;
 
-/// Results of a jq filter for one record.
+/// The most results of a jq filter for one record.
 const JQ_RESULTS_MAX: usize = 100_000;
-/// Bytes of those results, besides one record of the largest size.
+/// The most bytes in those results, besides one record of the largest size.
 const JQ_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The record's key as a string or null, the name of its file, topic or table, and its value.
+/// The variables of a filter: the record's key as a string or null, the name of its file, topic or
+/// table, and its value.
 const VARIABLES: [&str; 3] = ["$key", "$source", "$input"];
 
 pub(super) fn compile(code: &str) -> Result<Compiled, String> {
@@ -121,7 +122,7 @@ impl Filters {
         Ok(count)
     }
 
-    /// `None` for a blank value, which jq does not take for an input either.
+    /// Parses a value. Returns `None` for a blank one, which jq does not take for an input either.
     fn parse(&self, value: &Bytes, declared: &[u32]) -> Result<Option<Val>, String> {
         let json = without_bom(value);
         if self.is_text_input {

@@ -1,6 +1,7 @@
 //! The jq transform: filter, map, split and re-key.
 //!
-//! Filters run in a child process, and the record that ends it is a bad record like any other.
+//! Filters run in a child process. A record that makes this process fail is a bad record like any
+//! other.
 
 mod columns;
 mod filter;
@@ -29,9 +30,9 @@ pub(super) struct Program {
     key: Option<String>,
     /// Turns a tombstone's key into another, or into none to drop it. Without it, tombstones pass unchanged.
     tombstone_key: Option<String>,
-    /// As `jq -R`.
+    /// Whether the input is read as text, as with `jq -R`.
     is_text_input: bool,
-    /// As `jq -r`.
+    /// Whether strings are written without quotes, as with `jq -r`.
     is_text_output: bool,
     /// Whether a key that is a string keeps its quotes, for an encoder.
     is_json_key: bool,
@@ -93,7 +94,7 @@ pub(super) struct Transform {
     program: Program,
     record_bytes_max: usize,
     process: Option<Process>,
-    /// So many records are sent one by one, because one of them ended the process.
+    /// How many records are still to be sent one by one, to find the one that ended the process.
     suspects: usize,
     /// The stage of the next record that fails.
     next_fault: FaultStage,

@@ -61,7 +61,8 @@ pub fn serve() -> io::Result<()> {
                 source: source.unwrap_or_default(),
             });
             results += respond(&filters, input, &mut warning, &mut response);
-            // The runner sends the rest again. That bounds its memory, and its wait.
+            // A response may stop early, which bounds the runner's memory and wait. The runner
+            // sends the remaining records again.
             if response.len() >= limits::WRITE_BYTES
                 || results >= 4 * limits::BATCH_RECORDS_MAX
                 || started.elapsed() >= Duration::from_millis(limits::JQ_MS_MAX)

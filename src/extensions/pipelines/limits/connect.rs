@@ -1,9 +1,9 @@
 //! Limits of connectors.
 
-/// Bytes of a pipeline file.
+/// The largest size of a pipeline file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Characters of a pipeline's or an instance's name.
+/// The most characters in the name of a pipeline or an instance.
 pub(crate) const NAME_CHARS_MAX: usize = 100;
 
 /// The largest `max_record_bytes`.
@@ -12,7 +12,7 @@ pub(crate) const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of one batch from a source, and of one batch to a topic.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
 
-/// Records of one batch from a source.
+/// The most records in one batch from a source.
 pub(crate) const BATCH_RECORDS_MAX: usize = 4_096;
 
 /// Unacknowledged bytes of a producer, besides one record of the largest size.
@@ -24,7 +24,7 @@ pub(crate) const FETCH_BYTES: usize = 2 * 1024 * 1024;
 /// Memory of the records in one write to a sink.
 pub(crate) const WRITE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Topics that one pipeline writes to.
+/// The most topics that one pipeline writes to.
 pub(crate) const TOPICS_MAX: usize = 10_000;
 
 /// The longest `commit_interval`, unless the sink has its own.
@@ -54,16 +54,16 @@ pub(crate) const STATUS_MS: u64 = 2_000;
 /// An instance without a newer status counts as lost.
 pub(crate) const STATUS_STALE_MS: i64 = 20_000;
 
-/// Characters of a stored error, or of a dead letter's cause.
+/// The most characters in a stored error, or in a dead letter's cause.
 pub(crate) const CAUSE_CHARS_MAX: usize = 1_000;
 
-/// Bad records in a row from which the log and `describe` warn.
+/// The number of consecutive bad records at which the log and `describe` warn.
 pub(crate) const BAD_RUN_WARNED: u64 = 10;
 
 /// With `--exit-at-end`: how long a group must be stable before other members' offsets count.
 pub(crate) const GROUP_SETTLE_MS: u64 = 3_000;
 
-/// Files that one source follows, rotated ones included.
+/// The most files that one source follows, rotated ones included.
 pub(crate) const FILES_MAX: usize = 10_000;
 
 /// The shortest time between two scans for files.

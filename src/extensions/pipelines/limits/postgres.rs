@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-/// Tables of one source or sink. The source's position lists them.
+/// The most tables of one source or sink. The source's position lists them.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
-/// Names of tables, past and present, above which a source forgets those that it no longer captures.
+/// The number of known tables above which a source forgets those that it no longer captures.
 pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
 
+/// The pause between readings of a catalog that does not show a commit yet.
 pub(crate) const CATALOG_PAUSE: Duration = Duration::from_millis(50);
 
-/// Dimensions of an array in PostgreSQL.
+/// The most dimensions of an array in PostgreSQL.
 pub(crate) const ARRAY_DIMENSIONS_MAX: usize = 6;
 
 /// Time to connect and log in.
@@ -25,13 +26,14 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Time that a statement waits for a lock.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Transactions that are recognised as the writers of a new partition. It exceeds those that write to one table at once.
+/// The most transactions that are remembered as writers of a new partition. It is meant to exceed
+/// the number that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
 /// Time within which the server flushes an asynchronous commit: three times its default `wal_writer_delay`.
 pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 
-/// Time that a statement waits for a lock in a look at a partition that may have been truncated. It is tried again later.
+/// How long the probe of a possibly truncated partition waits for a lock. It tries again later.
 pub(crate) const PROBE_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Time after which the server ends the open transaction of a frozen sink, and frees its locks.
@@ -49,11 +51,11 @@ pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 /// Time to wait for another session to release the replication slot.
 pub(crate) const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time between looks at a slot that is in use.
+/// Time between polls of a replication slot that is in use.
 pub(crate) const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Bytes of replication messages that are handed to the decoder at once.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Bytes of one replication message.
+/// The largest size of a replication message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;

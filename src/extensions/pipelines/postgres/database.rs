@@ -51,7 +51,7 @@ impl Database {
         Ok(database)
     }
 
-    /// An error never quotes the URL, which may hold a password.
+    /// Parses a connection URL. An error never quotes the URL, which may hold a password.
     fn at(url: &str) -> Result<Self, String> {
         let form = || format!("must look like {URL_EXAMPLE}, with special characters %-encoded");
         let (credentials, rest) = url.split_once('@').ok_or_else(form)?;
@@ -176,7 +176,7 @@ async fn in_time<T>(
     tokio::time::timeout(limits::CONNECT_TIMEOUT, step).await.map_err(timed_out)?
 }
 
-/// Unlike the library, this rejects a `%` that begins no escape.
+/// Decodes `%` escapes. Unlike the library, this rejects a `%` that begins no escape.
 fn percent_decode(text: &str) -> Option<String> {
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
     (decoded.len() + 2 * text.matches('%').count() == text.len()).then(|| decoded.into_owned())
@@ -257,6 +257,7 @@ fn classified(may_pass: bool, text: String) -> Error {
     if may_pass { Error::Outage(text) } else { Error::Fatal(text) }
 }
 
+/// Whether an error with this SQLSTATE is temporary, so that a retry may succeed.
 fn sqlstate_may_pass(code: &str) -> bool {
     // Connection, rollback, resources, operator intervention and system error.
     matches!(code.get(..2), Some("08" | "40" | "53" | "57" | "58"))

@@ -75,7 +75,8 @@ impl Transport {
                         "cannot {action}: server does not support TLS"
                     )));
                 }
-                // As when it cannot start a process. The text is not authenticated.
+                // The server sent an error, as when it cannot start a process. The text is not
+                // authenticated, so it is not shown.
                 _ => {
                     return Err(Error::Outage(format!(
                         "cannot {action}: the server sent an error"
@@ -133,7 +134,8 @@ async fn dial(endpoint: &Endpoint, config: &Config) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-/// A startup message is its length, the protocol's version, pairs of strings, and a NUL.
+/// Adds the parameter `replication` to a startup message, which is its length, the protocol's
+/// version, pairs of strings, and a NUL.
 fn with_replication(message: &[u8]) -> Option<Bytes> {
     let (length, rest) = message.split_first_chunk::<4>()?;
     let body = [rest.strip_suffix(b"\0")?, b"replication\0database\0\0"].concat();

@@ -147,7 +147,7 @@ impl Kind {
         match (self, text) {
             (Self::Boolean, b"t") => out.extend_from_slice(b"true"),
             (Self::Boolean, b"f") => out.extend_from_slice(b"false"),
-            // Not NaN or Infinity.
+            // The final digit excludes NaN and Infinity.
             (Self::Number, [.., b'0'..=b'9']) => out.extend_from_slice(text),
             (Self::Bytes, [b'\\', b'x', digits @ ..]) => {
                 let digit = |byte: &u8| char::from(*byte).to_digit(16);
@@ -157,7 +157,7 @@ impl Kind {
                     .collect();
                 write_string(BASE64.encode(bytes?).as_bytes(), out);
             }
-            // Not infinity, or a year BC.
+            // The final digit excludes infinity, and years BC.
             (Self::Timestamp, [.., b'0'..=b'9']) => {
                 let (date, time) = text.split_at(text.iter().position(|&byte| byte == b' ')?);
                 let time = time.get(1..)?;

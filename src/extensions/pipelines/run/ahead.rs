@@ -12,13 +12,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How soon it notices a shutdown, or a change in the pipeline's group.
+/// The longest wait before a read notices a shutdown, or a change in the pipeline's group.
 const SLICE: Duration = Duration::from_millis(100);
 
 pub(super) struct ReadAhead(Consumer);
 
 impl ReadAhead {
-    /// `ranges` are by partition.
+    /// Opens a consumer for `ranges`, which are indexed by partition.
     pub(super) async fn open(
         cluster: &Arc<Cluster>,
         topic: &str,
@@ -64,7 +64,8 @@ impl ReadAhead {
         self.0.stop_at(topic, partition, end);
     }
 
-    /// `None` at the end, and after a shutdown of the `running` pipeline, which stays in its group.
+    /// Returns the next batch, or `None` at the end or after a shutdown of the `running` pipeline.
+    /// It keeps that pipeline in its group meanwhile.
     pub(super) async fn next(
         &mut self,
         mut running: Option<(&Attempt<'_>, &mut Reader)>,

@@ -15,12 +15,13 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The time from one start of source and sink to the next outage.
+/// One attempt to run the pipeline. It lasts from a start of source and sink to the next outage.
 pub(super) struct Attempt<'a> {
     pub(super) runner: &'a Runner,
     pub(super) cluster: &'a Arc<Cluster>,
     pub(super) steps: Steps<'a>,
-    /// By topic. Each is listed once, so that all decisions about the start agree.
+    /// The log start offsets by topic. Each topic is listed once, so that all decisions about the
+    /// start agree.
     pub(super) log_starts: RefCell<BTreeMap<String, reader::LogStarts>>,
 }
 
@@ -29,7 +30,7 @@ impl Attempt<'_> {
         self.runner.context.report.update(|status| status.state = State::Running);
     }
 
-    /// A topic to read.
+    /// Looks up a source topic. A missing one is an outage, unless the run is to exit at the end.
     pub(super) async fn require_topic(&self, name: &str) -> Result<Arc<TopicInfo>, Error> {
         match self.cluster.require_topic(name).await {
             // The pipeline that writes the topic may be about to create it.
@@ -52,7 +53,7 @@ impl Attempt<'_> {
         Ok(starts)
     }
 
-    /// The same for one partition. It needs no other partition's leader.
+    /// Returns the log start offset of one partition. It needs no other partition's leader.
     pub(super) async fn log_start(&self, partition: &Partition) -> Result<Offset, Error> {
         let Partition { topic, index, .. } = partition;
         let known = self.log_starts.borrow().get(&**topic).and_then(|all| all.get(index).copied());

@@ -1,4 +1,5 @@
-//! From topics to a topic. Records and the group's offsets are committed in one transaction.
+//! Runs a pipeline from topics to a topic. Records and the group's offsets are committed in one
+//! transaction.
 
 use super::attempt::Attempt;
 use super::offset_copy::OffsetCopy;
@@ -19,7 +20,8 @@ pub(super) async fn run(
     let copy = OffsetCopy::open(&attempt).await?;
     Box::pin(start::seed_group(&attempt, source, copy.as_ref())).await?;
     let mut targets = Targets::open(&attempt, sink).await?;
-    // First the producer: it aborts a predecessor's transaction, whose offsets would block the reader.
+    // The producer opens first, because it aborts a predecessor's transaction, whose offsets would
+    // block the reader.
     let mut writer = Writer::open(&attempt, attempt.client_id()).await?;
     let mut reader = Reader::open(&attempt, source, Mode::Transactional).await?;
     let result = pump(&mut attempt, &mut reader, &mut targets, &mut writer, copy).await;

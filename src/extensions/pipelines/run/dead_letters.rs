@@ -29,7 +29,7 @@ pub(super) struct DeadLetters<'a> {
 }
 
 impl<'a> DeadLetters<'a> {
-    /// `None` without a dead-letter topic.
+    /// Opens the writer of dead letters. Returns `None` if the pipeline has no dead-letter topic.
     pub(super) async fn open(
         attempt: &Attempt<'_>,
         sent: &'a mut Sent,

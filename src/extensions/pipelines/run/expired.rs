@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The tables that an error names.
+/// The most tables that an error names.
 const NAMED_TABLES_MAX: usize = 10;
 
 /// The last truncation of each table that the records belong to.
@@ -51,7 +51,8 @@ impl TruncationScan {
             && is_raw_truncation_copy(record)
         {
             truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
-            // A filter may leave a table out for good. No more can be asked there than a copy of all.
+            // A filter may drop a table for good. So after a transform, a copy of all tables is
+            // enough, and its neighbour is not required.
             let neighbour = Neighbour::of(record)
                 .filter(|neighbour| !(neighbour.all_copied && is_transformed(record)));
             self.neighbours.insert(table.to_owned(), neighbour.map(|neighbour| neighbour.table));
@@ -160,7 +161,8 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// A keyed sink of another connector's events is a copy of a table too.
+/// Fails if a keyed sink reads another connector's change events, because it is a copy of a table
+/// too, and would lack the expired rows.
 fn refuse_foreign_events(
     pipeline: &Pipeline,
     topic: &str,

@@ -1,4 +1,5 @@
-//! From topics to a sink. The sink stores the offsets with the data, and they decide where to read.
+//! Runs a pipeline from topics to a sink. The sink stores the offsets with the data, and those
+//! offsets decide where to read.
 //!
 //! Records are gathered and written in rounds. A commit follows when the sink wants one, when the
 //! first of its records is `commit_interval` old, and when the attempt ends.
@@ -30,13 +31,14 @@ use tokio::time::Instant;
 /// How soon a round notices a shutdown.
 const SLICE: Duration = Duration::from_millis(100);
 
-/// With `--exit-at-end`: how soon it notices the end of the source.
+/// How soon a round notices the end of the source, with `--exit-at-end`.
 const END_SLICE: Duration = Duration::from_millis(10);
 
 /// The longest round of a sink that takes several writes for one commit.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
-/// Upkeep reloads a table's metadata, so it pauses for a quarter of the idle time, within these.
+/// The bounds of the pause between upkeeps, which is a quarter of the idle time. There is a pause
+/// because upkeep reloads a table's metadata.
 const IDLE_UPKEEP_MIN: Duration = Duration::from_secs(10);
 const IDLE_UPKEEP_MAX: Duration = Duration::from_secs(300);
 
@@ -47,10 +49,11 @@ const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 /// whenever they are fenced would otherwise never commit.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// So long after an instance was fenced, no other takes over. Its successor commits meanwhile.
+/// How long a starting instance waits after another was fenced, so that the successor of that one
+/// can commit first.
 const TAKEOVER_PAUSE_MS: i64 = 2_000;
 
-/// So many dead letters force a commit, since they are remembered until then.
+/// The number of dead letters that forces a commit, since they are remembered until then.
 const UNCOMMITTED_DEAD_LETTERS_MAX: u64 = 100_000;
 
 pub(super) async fn run(
@@ -68,7 +71,8 @@ pub(super) async fn run(
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
-    // Opening a table adds a snapshot and fences its writer, so it waits for the cluster's side.
+    // Opening a table adds a snapshot and fences its writer, so the reader and the dead-letter
+    // topic are tested first.
     if connector.is_typed() {
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
@@ -107,7 +111,7 @@ pub(super) async fn run(
         idle_since: Instant::now(),
     };
     let result = export.pump().await;
-    // Also after a failure of the source, which may not have these records next time.
+    // Commit even after a failure of the source, which may not have these records next time.
     let result = export.commit().await.and(result);
     if let Some(dead_letters) = export.dead_letters {
         dead_letters.close().await;
@@ -134,11 +138,13 @@ struct Claim {
     checked: Option<LeaderEpoch>,
     /// Whether the next commit stores its position, even without records.
     is_dirty: bool,
+    /// The same partition in the topics from which this one was restored.
     forebears: Vec<Forebear>,
 }
 
 impl Claim {
-    /// Records of a new leader must wait for the check, since they may follow a fork.
+    /// Whether the position was checked under the current leader epoch. Records of a new leader
+    /// must wait for that, since they may follow a fork.
     fn is_checked(&self, cluster: &Cluster) -> bool {
         self.checked.is_some() && self.checked == forks::current_epoch(cluster, &self.partition)
     }
@@ -168,19 +174,19 @@ struct Export<'a> {
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
     superseded: Superseded,
-    /// For a keyed sink.
+    /// Keeps the records of each key in order. Only a keyed sink has it.
     order: Option<KeyOrder>,
     needs_tombstones: bool,
-    /// By topic, once it was needed: what [`start::offsets`] has found.
+    /// The results of [`start::offsets`] by topic, loaded when they are first needed.
     starts: BTreeMap<String, Option<Vec<Offset>>>,
     claims: BTreeMap<(String, i32), Claim>,
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
     pending: Option<Pending>,
-    /// Until the first commit.
+    /// Whether this instance replaces another writer, and has not committed yet.
     is_taking_over: bool,
     upkeep_due: Instant,
-    /// The last commit, or else the start.
+    /// The time of the last commit, or else of the start.
     idle_since: Instant,
 }
 
@@ -291,7 +297,8 @@ impl Export<'_> {
         }
     }
 
-    /// False after a rebalance: a partition that was gained starts at the group's offset, not the sink's.
+    /// Whether the reader's partitions and positions agree with the claims. They do not after a
+    /// rebalance, because a gained partition starts at the group's offset, not the sink's.
     fn follows_claims(&self, positions: &Offsets, input: &VecDeque<Record>) -> bool {
         let is_new = |(topic_partition, offset): (&(String, i32), &Offset)| {
             self.claims.get(topic_partition).is_some_and(|claim| claim.next <= *offset)
@@ -323,7 +330,8 @@ impl Export<'_> {
             }
             let next = match next {
                 Some(offset) => offset,
-                // Records that were deleted there must not go unnoticed.
+                // A partition that was added later starts at 0, so that deleted records are
+                // noticed.
                 None if partition.index >= first_partitions => Offset::ZERO,
                 None => self.first_offset(&partition).await?,
             };
@@ -379,7 +387,8 @@ impl Export<'_> {
         }
     }
 
-    /// Partition 0 has it, unless the sink has yet to store a basis for this topic.
+    /// Returns the topic's partition count when the sink first stored a basis. It is in the basis
+    /// of partition 0, and without one it is the current count.
     async fn first_partitions(&mut self, of: &Partition) -> Result<i32, Error> {
         let first = self.sink.bookmark(&Partition { index: 0, ..of.clone() }).await?;
         let stored = first.and_then(|bookmark| bookmark.basis).map(|basis| basis.partitions);
@@ -428,7 +437,8 @@ impl Export<'_> {
         Ok(is_complete)
     }
 
-    /// A new leader refuses an offset past its log's end before [`Self::check`] can move it to the fork.
+    /// Turns a fatal error into an outage if a partition has a new leader, which refuses an offset
+    /// past its log's end before [`Self::check`] can move that to the fork.
     fn outage_if_leader_is_new(&self, error: Error) -> Error {
         let cluster = self.attempt.cluster;
         let is_new = |((topic, index), claim): &(&(String, i32), &Claim)| {
@@ -574,7 +584,7 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// `None` for the partition of an ancestor.
+    /// Returns the claim of a partition, or `None` for the partition of an ancestor topic.
     fn claim_of(&mut self, partition: &Partition) -> Option<&mut Claim> {
         let topic_partition = (partition.topic.to_string(), partition.index);
         self.claims.get_mut(&topic_partition).filter(|claim| claim.partition == *partition)

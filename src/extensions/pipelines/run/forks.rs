@@ -36,12 +36,14 @@ pub(super) struct Spot {
     pub(super) proof: Proof,
 }
 
+/// The evidence that a sink's offset belongs to the current history of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proof {
     /// The sink has read nothing under this topic id.
     Needless,
-    /// An earlier release has stored the offset.
+    /// An earlier release has stored the offset without a leader epoch.
     Missing,
+    /// The log had all records that the sink has read at the end of this leader epoch.
     Epoch(LeaderEpoch),
 }
 
@@ -68,7 +70,7 @@ enum ResumeAction {
 }
 
 impl Spot {
-    /// The epoch whose end must not be below the offset.
+    /// Returns the epoch whose end the leader is asked for. An end below the offset reveals a fork.
     fn question(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.proof {
             Proof::Epoch(epoch) if epoch.is_known() && epoch < current => Some(epoch),
@@ -92,7 +94,8 @@ impl Spot {
         }
     }
 
-    /// Metadata may lag. An epoch before that of the last record would later show a false fork.
+    /// Returns the epoch to store with the offset. Metadata may lag, and an epoch before that of
+    /// the last record would later show a false fork.
     fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.proof {
             Proof::Epoch(epoch) if epoch.0.saturating_sub(current.0) <= JUMP => epoch.max(current),
@@ -100,8 +103,8 @@ impl Spot {
         }
     }
 
-    /// Whether it is worth a commit without records. Only a stored start shows later that records were
-    /// deleted unread, and a mirror forgets the cut-over before its last.
+    /// Whether the change from `old` is worth a commit without records. Only a stored start shows
+    /// later that records were deleted unread, and a mirror remembers only its last cut-over.
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.proof, old.proof) {
             _ if self.offset != old.offset => true,
@@ -111,7 +114,7 @@ impl Spot {
     }
 }
 
-/// The safe way on from an offset that nothing can check.
+/// The advice for an offset that nothing can check.
 pub(super) const READ_AGAIN: &str = "run `purlin connect delete FILE` to read the topic again";
 
 /// Fails at an offset that may skip records, unless the pipeline accepts that.
@@ -202,7 +205,8 @@ pub(super) async fn locate(
     Ok(found)
 }
 
-/// Asks each leader once, so that one which cannot respond holds up no other partition.
+/// Describes the logs of the partitions in `spots`. It asks each leader once, so that one which
+/// cannot respond holds up no other partition.
 async fn describe_logs(
     cluster: &Cluster,
     topic: &str,
@@ -222,7 +226,8 @@ async fn describe_logs(
     Ok(logs)
 }
 
-/// Leaves out the partitions with a transient error. The leader refuses any other epoch than in `led`.
+/// Asks one leader for the start, the end and the fork of its partitions, and leaves out those with
+/// a transient error. The leader refuses any other epoch than the one in `led`.
 async fn query(
     lookup: Lookup<'_>,
     node: NodeId,
@@ -258,7 +263,7 @@ async fn query(
     Ok(logs)
 }
 
-/// Leaves out the partitions with a transient error.
+/// Asks a leader where the given epochs end. Leaves out the partitions with a transient error.
 async fn epoch_ends(
     cluster: &Cluster,
     node: NodeId,

@@ -7,11 +7,12 @@ use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::Cluster;
 
-/// Empty on Kafka, and without the right to read the topic's configs.
+/// A topic's recorded additions of partitions. There are none on Kafka, or without the right to
+/// read the topic's configs.
 #[derive(Debug, Default)]
 pub(super) struct Growths {
     ends: FormerEnds,
-    /// Clusters have recorded the time for longer than the ends.
+    /// When partitions were last added. Older releases recorded this time, but not the ends.
     last_at: Option<TimestampMs>,
 }
 

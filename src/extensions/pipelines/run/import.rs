@@ -1,4 +1,5 @@
-//! From a source to topics. Records and positions are committed in one transaction (KIP-618).
+//! Runs a pipeline from a source to topics. Records and positions are committed in one transaction
+//! (KIP-618).
 
 use super::attempt::Attempt;
 use super::runner::Runner;
@@ -76,7 +77,7 @@ pub(super) async fn run(
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
     if ownership.is_stored {
-        // Not the complete view: that would wait for this instance's own unfinished transaction.
+        // The complete view would wait for this instance's own unfinished transaction.
         ownership.verify(&attempt, View::Stable).await?;
     }
     let targets = Targets::open(&attempt, sink).await?;
@@ -120,7 +121,8 @@ async fn run_as_owner(
     import.pump(batches).await
 }
 
-/// Compaction would keep only one row of those that have the same key in different tables.
+/// Fails if several tables share a compacted topic, which would keep only one of the rows that have
+/// the same key in different tables.
 async fn refuse_colliding_keys(attempt: &Attempt<'_>) -> Result<(), Error> {
     let Runner { pipeline, context, .. } = attempt.runner;
     let sets_key = pipeline.transform.as_ref().is_some_and(Program::sets_key);
@@ -220,7 +222,7 @@ impl Import<'_> {
         Err(error)
     }
 
-    /// Without work, this only tests the fence.
+    /// Commits the records and the positions. Without work, it only tests whether it is fenced.
     async fn commit(&mut self, has_work: bool) -> Result<(), Error> {
         let context = &self.attempt.runner.context;
         let name = &context.pipeline;

@@ -9,7 +9,7 @@ use purlin_base::env::{lock, platform};
 use std::io;
 use std::os::fd::OwnedFd;
 
-/// Instances of one pipeline on one host.
+/// The most instances of one pipeline on one host.
 const INSTANCES_PER_HOST_MAX: usize = 1_000;
 
 pub(super) struct Instance {

@@ -37,14 +37,14 @@ impl Forebear {
         })
     }
 
-    /// That update was committed.
+    /// Records that the update from `advance` was committed.
     pub(super) fn advanced(&mut self, to: Offset) {
         self.stored = self.stored.max(Some(to.min(self.end)));
     }
 }
 
 impl Lineage {
-    /// Asks the cluster only about topics for which the sink may have offsets under another id.
+    /// Loads the ancestors of those topics for which the sink may have offsets under another id.
     pub(super) async fn load(
         cluster: &Cluster,
         sink: &mut dyn Sink,

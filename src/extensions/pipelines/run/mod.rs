@@ -147,7 +147,8 @@ impl Runner {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
             Route::Export(from, to) => {
-                // Other sinks share the partitions, or wait for a lock.
+                // Only a table sink fences other writers. Other sinks share the partitions, or wait
+                // for a lock.
                 let competing_writers = match reporter.as_ref().filter(|_| to.is_typed()) {
                     Some(reporter) => reporter.competing_writers().await,
                     None => CompetingWriters::default(),

@@ -22,7 +22,8 @@ struct Stored {
 
 pub(super) struct OffsetCopy {
     pipeline: String,
-    /// What this attempt has handed out to be stored. An attempt ends if that fails.
+    /// The offsets that this attempt has handed out to be stored. The attempt ends if storing
+    /// fails.
     copied: Offsets,
 }
 

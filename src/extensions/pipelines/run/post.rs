@@ -1,5 +1,5 @@
-//! From topics to a webhook, at least once. The group's offsets decide where to read, and stay at
-//! the first unfinished record of each partition.
+//! Runs a pipeline from topics to a webhook, at least once. The group's offsets decide where to
+//! read, and stay at the first unfinished record of each partition.
 //!
 //! A failed request is retried here, without ending the attempt, so that other keys go on. A
 //! partition that has used up its part of the window is suspended, so that other partitions go on.
@@ -38,7 +38,7 @@ const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 /// The time between two warnings of failed requests.
 const WARNING_GAP: Duration = Duration::from_secs(10);
 
-/// Stuck records, and full partitions, that the status names.
+/// The most stuck records, and the most full partitions, that the status names.
 const STUCK_NAMED_MAX: usize = 10;
 
 pub(super) async fn run(
@@ -86,7 +86,7 @@ struct Held {
     /// One batch, which has yet to pass the steps.
     input: VecDeque<Record>,
     window: Window,
-    /// Each gives its record's number in the window.
+    /// The requests in flight. Each yields its record's number in the window, and the outcome.
     requests: FuturesUnordered<BoxFuture<'static, (u64, PostOutcome)>>,
     schedule: Schedule,
     /// The partitions that are not read, because the window takes no more of them.
@@ -107,7 +107,8 @@ impl Held {
         }
     }
 
-    /// Failing records may stay for long, so the partitions behind them must not wait.
+    /// Whether to read more. Failing records may stay for long, so a backlog does not stop reading
+    /// while there are any.
     fn wants_records(&self, slots: usize) -> bool {
         let is_busy = self.window.has_backlog(slots) && self.schedule.failing().is_empty();
         !is_busy && !self.window.is_full()
@@ -171,10 +172,10 @@ struct Poster<'a> {
     webhook: &'a Webhook,
     endpoint: Arc<Endpoint>,
     reader: Reader,
-    /// With the producer that stores it.
+    /// The copy of the group's offsets, with the producer that stores it.
     copy: Option<(OffsetCopy, Producer)>,
     dead_letters: Option<DeadLetters<'a>>,
-    /// Of all source topics.
+    /// The number of partitions in all source topics.
     partitions: usize,
     held: Held,
     /// The schedule's times count from here.
@@ -431,7 +432,8 @@ impl Poster<'_> {
         result.and(committed)
     }
 
-    /// Another instance has the partitions of a member that the group has dropped.
+    /// Drops the held records if the group has dropped this member, because another instance has
+    /// its partitions.
     fn forget_if_lost(&mut self) {
         if self.reader.has_lost_progress() {
             self.forget();

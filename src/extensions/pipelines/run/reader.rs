@@ -34,11 +34,12 @@ pub(super) type LogStarts = BTreeMap<i32, Offset>;
 /// How the partitions are divided, and who commits the group's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// In a group. The caller commits the offsets in its transactions.
+    /// The reader is in a group, and the caller commits the offsets in its transactions.
     Transactional,
-    /// In a group, whose offsets the reader commits. They only show the lag, unless the sink is a webhook.
+    /// The reader is in a group, and commits its offsets. They only show the lag, unless the sink
+    /// is a webhook.
     Shared,
-    /// All partitions. The group's offsets only show the lag.
+    /// The reader has all partitions. The group's offsets only show the lag.
     Alone,
 }
 
@@ -178,7 +179,8 @@ impl Reader {
         }
     }
 
-    /// The consumer fetches by this same metadata, so no record of a recreated topic gets past here.
+    /// Fails if a topic was recreated, or has new partitions. The consumer fetches by this same
+    /// metadata, so no record of a recreated topic gets past here.
     pub(super) fn check_topics(&self) -> Result<(), Error> {
         for (name, (id, count)) in &self.topics {
             let change = match self.cluster.topic(name) {
@@ -263,7 +265,7 @@ impl Reader {
         self.stopped_topics().is_some_and(|topics| topics.values().all(|is_stopped| *is_stopped))
     }
 
-    /// Whether that holds for one of its topics.
+    /// Whether this instance's partitions of at least one topic are all at their stops.
     pub(super) fn has_stopped_topic(&self) -> bool {
         self.stopped_topics().is_some_and(|topics| topics.values().any(|is_stopped| *is_stopped))
     }
@@ -303,7 +305,7 @@ impl Reader {
         }
     }
 
-    /// Everything before the current positions is committed.
+    /// Records that everything before the current positions is committed.
     pub(super) fn done(&mut self) {
         match &mut self.input {
             Input::Group(consumer) => consumer.done(),
@@ -382,7 +384,7 @@ impl Reader {
     }
 }
 
-/// For a group's member that finishes records out of order.
+/// These methods serve a group's member that finishes records out of order.
 impl Reader {
     fn member(&mut self) -> &mut GroupConsumer {
         match &mut self.input {
@@ -502,7 +504,7 @@ pub(super) async fn ends_after(
     Ok(filled.map(|(partition, end)| ((topic.to_owned(), partition), end)).collect())
 }
 
-/// Returns the memory that the records take.
+/// Appends a batch's records to `into`, and returns the memory that they take.
 pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize, Error> {
     let mut bytes = 0;
     for read in batch {

@@ -24,7 +24,7 @@ pub struct Options {
     pub instance: Option<String>,
     /// Whether to stop once the source has been read to its end.
     pub exit_at_end: bool,
-    /// Called until it succeeds.
+    /// Connects to the cluster. It is called until it succeeds.
     pub connect: Connect,
     /// Asks for a last commit and an end.
     pub shutdown: Shutdown,
@@ -37,7 +37,8 @@ pub struct Runner {
     pub(super) context: Context,
     pub(super) instance: Instance,
     pub(super) cluster: OnceCell<Arc<Cluster>>,
-    /// A webhook has a last commit to make even while some of its requests are being retried.
+    /// Whether a webhook sink is running. It has a last commit to make even while some of its
+    /// requests are being retried.
     pub(super) is_posting: Cell<bool>,
     /// When the log may next warn of a run of bad records.
     pub(super) run_warning_due: Cell<tokio::time::Instant>,
@@ -78,7 +79,7 @@ pub(crate) fn context(pipeline: &Pipeline) -> Context {
 }
 
 impl Runner {
-    /// Chooses the instance's name.
+    /// Creates an instance, and chooses its name.
     pub fn new(pipeline: Pipeline, options: Options) -> Result<Self, Error> {
         let instance = Instance::claim(&pipeline.name, options.instance.as_deref())?;
         let context = context(&pipeline);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// A starting instance removes older statuses of other instances.
+/// The age above which a starting instance removes the statuses of other instances.
 const STATUS_KEPT_MS: i64 = 3_600_000;
 
 pub(super) struct Reporter {
@@ -31,9 +31,9 @@ struct Shared {
 /// What the stored statuses reported about other writers when this instance started.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CompetingWriters {
-    /// Whether one was running, or has just been fenced and may be restarted.
+    /// Whether another instance was running, or has just been fenced and may be restarted.
     pub(super) exist: bool,
-    /// When one was last fenced.
+    /// When an instance was last fenced.
     pub(super) fenced_ms: Option<i64>,
 }
 
@@ -118,7 +118,8 @@ impl Shared {
         let own = report.status();
         let mut competing_writers = CompetingWriters::default();
         let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
-        // Otherwise each restart would turn as many records into dead letters again.
+        // The runs of bad records are inherited, or else each restart could make as many dead
+        // letters again.
         let alike =
             statuses.values().filter(|old| old.source == own.source && old.sink == own.sink);
         if let Some(last) = alike.max_by_key(|old| (old.instance == own.instance, old.updated_ms))

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// What a sink knows of the copies that lie ahead of it.
 pub(super) struct Superseded {
-    /// False for a sink that keeps every event.
+    /// Whether records are skipped at all. It is false for a sink that keeps every event.
     is_enabled: bool,
     partitions: BTreeMap<(Arc<str>, i32), Lookahead>,
 }

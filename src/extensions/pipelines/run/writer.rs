@@ -85,7 +85,8 @@ pub(super) async fn open_dead_letters(attempt: &Attempt<'_>) -> Result<Option<To
     Ok(Some(topic))
 }
 
-/// A topic that is created takes the retention of the sources, so it waits for all of them.
+/// Loads the source topics. It needs all of them to exist, because a topic that is created takes
+/// their retention.
 async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
     let pipeline = &attempt.runner.pipeline;
     for name in pipeline.route.topics() {
@@ -189,8 +190,8 @@ impl Writer {
         Ok(stop)
     }
 
-    /// Records without a key keep their order: those of one source partition, or of one pipeline,
-    /// share a partition.
+    /// Picks a record's partition. Records without a key keep their order: those of one source
+    /// partition, or of one pipeline, share a partition.
     fn partition(&self, record: &Record, count: usize) -> i32 {
         let key = match (&record.key, &record.origin) {
             (Some(key), _) => key,
@@ -286,9 +287,10 @@ fn encoded_bytes(record: &Record) -> usize {
 pub(super) struct Targets<'a> {
     sink: &'a TopicSink,
     sources: Sources,
-    /// Set if the topic may delete a record earlier than its source, and the sink does not accept that.
+    /// The sink's topic, if it may delete a record earlier than its source, and the sink does not
+    /// accept that.
     guarded: Option<Keeper>,
-    /// Set unless the name depends on the table.
+    /// The sink's only topic, unless its name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
     counted_at: Instant,

@@ -15,7 +15,7 @@ use std::time::Duration;
 const BODY_BYTES_MAX: usize = 64 * 1024;
 const BODY_WAIT: Duration = Duration::from_secs(1);
 
-/// Characters of the body that a bad record's cause quotes.
+/// The most characters of the body that a bad record's cause quotes.
 const QUOTED_CHARS_MAX: usize = 300;
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -30,9 +30,9 @@ pub(crate) enum PostOutcome {
     },
     /// The pipeline must stop. The cause quotes no record.
     Stop(String),
-    /// The cause quotes no record, and the next request must wait at least that long.
+    /// The request is retried, after at least this duration. The cause quotes no record.
     Outage(String, Duration),
-    /// An outage that the receiver calls its rate limit.
+    /// As `Outage`, but the receiver has reported a rate limit.
     Throttled(String, Duration),
 }
 

@@ -26,7 +26,8 @@ use std::time::Duration;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const CONCURRENCY_DEFAULT: u64 = 16;
 
-/// Each request takes a file descriptor, of which a process may have only 1,024.
+/// The largest `concurrency`. Each request takes a file descriptor, of which a process may have
+/// only 1,024.
 const CONCURRENCY_MAX: u64 = 512;
 
 /// Headers that the signature and the framing depend on.
@@ -82,7 +83,8 @@ impl Webhook {
     }
 }
 
-/// Stricter than a browser, which would mend a typing error into some other address.
+/// Parses the URL more strictly than a browser, which would mend a typing error into some other
+/// address.
 fn parse_url(text: &str) -> Result<Url, &'static str> {
     if text
         .contains(|character: char| !character.is_ascii_graphic() && !character.is_alphanumeric())

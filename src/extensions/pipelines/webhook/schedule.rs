@@ -29,14 +29,15 @@ enum Kind {
 /// A record whose requests have all failed.
 pub(crate) struct Failing {
     pub(crate) failures: u64,
-    /// Those that count against `attempts`.
+    /// The failures that count against `attempts`.
     counted: u64,
     /// The cause of the last failure.
     pub(crate) cause: String,
     due: Duration,
 }
 
-/// Records go by their numbers in the window.
+/// The state of requests, retries and pauses. Records are identified by their numbers in the
+/// window.
 #[derive(Default)]
 pub(crate) struct Schedule {
     concurrency: usize,
@@ -54,7 +55,7 @@ pub(crate) struct Schedule {
     last_success: Option<Duration>,
     /// Failed requests since the last success.
     streak: u64,
-    /// Those of them that were a record's first.
+    /// How many of those failures were a record's first.
     first_streak: u64,
     /// Until then, a single slot prefers untried records.
     retries_yield_until: Duration,
@@ -125,7 +126,7 @@ impl Schedule {
         Some(number)
     }
 
-    /// The receiver has accepted a record.
+    /// Records that the receiver has accepted a record.
     pub(crate) fn succeeded(&mut self, number: u64, now: Duration) {
         self.remove(number);
         self.last_success = Some(now);

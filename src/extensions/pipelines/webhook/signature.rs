@@ -4,7 +4,7 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
-/// The specification's minimum.
+/// The shortest key that the specification allows.
 const KEY_BYTES_MIN: usize = 24;
 
 /// One key, or several while the receiver changes to a new one.

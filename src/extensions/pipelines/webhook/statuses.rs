@@ -19,7 +19,7 @@ pub(super) enum Meaning {
 #[derive(Clone, Default)]
 pub(super) struct Statuses {
     single: BTreeMap<u16, Meaning>,
-    /// By their first digit.
+    /// The meanings of classes such as `5xx`, by their first digit.
     classes: BTreeMap<u16, Meaning>,
 }
 

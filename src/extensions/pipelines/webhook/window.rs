@@ -14,13 +14,13 @@ use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Below this memory of all records, any partition may add more.
+/// While all records together take less memory than this, any partition may add more.
 const OPEN_BYTES: usize = 32 * 1024 * 1024;
 
-/// Beyond that, a partition may take a quarter of what is left of this,
+/// Above `OPEN_BYTES`, a partition may hold a quarter of what is left of this budget.
 const SHARED_BYTES: usize = 2 * OPEN_BYTES;
 
-/// or else its equal part of this.
+/// Each partition may hold its equal part of this budget, even if `SHARED_BYTES` is used up.
 const RESERVED_BYTES: usize = OPEN_BYTES;
 
 /// At this memory, no partition adds more.
@@ -32,12 +32,12 @@ pub(crate) type TopicPartition = (Arc<str>, i32);
 /// The records of a partition.
 #[derive(Default)]
 struct Pending {
-    /// Their numbers and offsets.
+    /// The number and the offset of each record.
     queue: VecDeque<(u64, Offset)>,
     bytes: usize,
 }
 
-/// Records are numbered in the order in which they come.
+/// The records that were read and are not committed. They are numbered in the order of arrival.
 #[derive(Default)]
 pub(crate) struct Window {
     records: BTreeMap<u64, Record>,
@@ -49,10 +49,10 @@ pub(crate) struct Window {
     /// Whether the records without a key count as having the same one.
     orders_keyless: bool,
     ready: BTreeSet<u64>,
-    /// Also those that have finished.
+    /// The records that have started, including those that have finished.
     started: BTreeSet<u64>,
     finished: BTreeSet<u64>,
-    /// Those that a closed window does not start.
+    /// The records that a closed window does not start.
     withheld: BTreeSet<u64>,
     /// How many skipped records follow each record, so that a commit passes them only with it.
     skipped_after: BTreeMap<u64, u64>,
@@ -172,7 +172,7 @@ impl Window {
         self.records.get_mut(&number).expect("invariant: an unfinished record stays")
     }
 
-    /// The record was delivered, or is a dead letter.
+    /// Records that a record was delivered, or is a dead letter.
     pub(crate) fn finish(&mut self, number: u64) {
         self.finished.insert(number);
         let key = &self.records[&number].key;

@@ -52,7 +52,8 @@ impl Follower {
                 }
             }
         }
-        // Last, because a temporary file may have the inode of a position that is still needed.
+        // These are followed last, because a temporary file may have the inode of a position that
+        // is still needed.
         for (found, position) in resumed {
             self.follow(found, position);
         }
@@ -124,7 +125,8 @@ impl Follower {
         Ok(None)
     }
 
-    /// Gives an archive to its original, if that is open.
+    /// Links an archive to the deleted file that it was made from. Returns whether that file is
+    /// open.
     fn attach(
         &mut self,
         key: &str,

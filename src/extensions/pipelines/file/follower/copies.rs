@@ -31,7 +31,7 @@ impl Follower {
         // A copy that was made before the last lines were read has nothing new.
         let is_behind = |found: &Found| {
             let Stamp { size, modified_ns } = Stamp::of(&found.metadata);
-            // Its start tells only if it is long enough.
+            // The copy's first bytes identify it only if it is long enough.
             let is_early = old.modified_ns.is_none_or(|read| modified_ns <= i128::from(read));
             is_copy(found)
                 && size < old.mark.offset
@@ -143,6 +143,7 @@ impl Follower {
         Ok(originals.any(|tail| end.fits(&tail.file).unwrap_or(false)))
     }
 
+    /// Whether `found` looks like a copy of a live file that is about to be truncated.
     fn is_pending_copy(&mut self, found: &Found) -> io::Result<bool> {
         if names::original_name(found.path()).is_none() {
             return Ok(false);
@@ -171,7 +172,7 @@ impl Follower {
         if !is_alike || self.history == History::All {
             return Ok(false);
         }
-        // Compression follows the truncation, so none is to come.
+        // Compression comes after the truncation, so no truncation is still to come.
         if let Some(key) = found.archive.clone() {
             self.skip_archive(key, found.path());
             return Ok(true);

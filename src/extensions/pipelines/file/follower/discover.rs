@@ -20,7 +20,7 @@ pub(super) struct Scan {
     pub(super) new: Vec<Found>,
     pub(super) listed: BTreeMap<FileId, Entry>,
     pub(super) archives: Vec<Entry>,
-    /// Paths with the causes.
+    /// The paths that could not be read, each with the cause.
     pub(super) unreadable: BTreeMap<PathBuf, String>,
 }
 
@@ -64,7 +64,7 @@ impl Follower {
         Ok(())
     }
 
-    /// The files that were opened for this follower.
+    /// Takes the files that were opened earlier, and that no follower reads yet.
     fn take_waiting(&mut self) -> Result<Vec<Found>, Error> {
         let waiting = std::mem::take(&mut self.open_files.lock().waiting);
         let inspect = |handle: Handle| {

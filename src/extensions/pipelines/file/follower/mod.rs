@@ -36,16 +36,18 @@ use tokio::sync::watch;
 /// How long the position of a file that has disappeared is kept, in case it returns.
 const FILE_REMEMBERED_MS: u64 = 600_000;
 
-/// Stored by the first scan. Rotated files from before that scan are not read.
+/// The position key that the first scan stores. Rotated files from before that scan are not read.
 const STARTED_KEY: &str = "started";
 
-/// Its value. Release 1691147 stored `true`, and knew neither archives nor the targets of links.
+/// The value under `STARTED_KEY`. Release 1691147 stored `true`, and knew neither archives nor the
+/// targets of links.
 const STARTED_VERSION: u32 = 2;
 
-/// A rename can hide a file from a directory listing, so a listing with news is repeated.
+/// The most listings in one scan. A rename can hide a file from a directory listing, so a listing
+/// that shows a change is repeated.
 const LISTINGS_MAX: usize = 5;
 
-/// Files that the warning about unfinished records names.
+/// The most files that the warning about unfinished records names.
 const UNFINISHED_SHOWN_MAX: usize = 20;
 
 /// What a follower is to read.
@@ -57,9 +59,9 @@ pub(super) struct Options {
 /// Which rotated files the next scan takes for history, and skips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum History {
-    /// The pipeline's first scan.
+    /// All rotated files, because this is the pipeline's first scan.
     All,
-    /// Those that release 1691147 did not list.
+    /// The rotated files that release 1691147 did not list.
     Unlisted,
     None,
 }
@@ -198,7 +200,7 @@ impl Follower {
         }
     }
 
-    /// Between rounds: when the next scan is due.
+    /// Returns when the next scan is due, or `None` during a round.
     pub(super) fn idle_until(&self) -> Option<Instant> {
         self.round.is_empty().then_some(self.scan_due)
     }
@@ -299,8 +301,9 @@ impl Follower {
         Ok(())
     }
 
-    /// Adds to `truncated`. Returns whether a file may have been copied since the last call: other
-    /// first bytes also reveal a second truncation, or one of a file that was empty.
+    /// Adds the newly truncated files to `truncated`. Returns whether a file may have been copied
+    /// since the last call. Changed first bytes count too, because they reveal a second truncation,
+    /// or that of a file which was empty.
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
         let mut has_news = false;
         for tail in self.tails.values_mut() {
@@ -321,7 +324,8 @@ impl Follower {
         let Entry { path, target, is_match } = &found.handle.entry;
         match self.history {
             History::All => !found.handle.was_match && !is_match,
-            // That release read such a file through the link, unless it is newer than the last one.
+            // Release 1691147 read such a file through the link, unless the file is newer than the
+            // last one that it read.
             History::Unlisted if target.is_some() && !is_match => {
                 let link = names::log_of(path).display().to_string();
                 let stored = self.committed.borrow();
@@ -393,7 +397,8 @@ impl Follower {
         });
     }
 
-    /// Sizes are taken after the listing, so a rotated file's includes all that precedes its successor.
+    /// Lists the files of the next round. Sizes are taken after the listing, so a rotated file's
+    /// size includes all lines that precede its successor.
     fn plan_round(&mut self) -> Result<(), Error> {
         for tail in self.tails.values_mut() {
             tail.refresh().map_err(|error| failure("read", &tail.path, &error))?;

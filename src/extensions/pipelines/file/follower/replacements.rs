@@ -54,7 +54,8 @@ impl Follower {
         Ok(kept)
     }
 
-    /// The position of an original that vanished while no instance had it open.
+    /// Takes the position of the original of `copy`, if that vanished while no instance had it
+    /// open.
     fn take_gone(&mut self, copy: &Found, listed: &Listed) -> Option<Position> {
         let originals = self.absent.iter().filter(|(_, (position, _))| {
             position.mark.offset > 0
@@ -69,7 +70,8 @@ impl Follower {
         self.absent.remove(&id).map(|(position, _)| position)
     }
 
-    /// The position of an open original, which then leaves the lines that both have to the copy.
+    /// Returns the position of the open original of `copy`. The original then skips the lines that
+    /// both files have.
     fn take_open(&mut self, copy: &Found, listed: &Listed) -> io::Result<Option<Position>> {
         let originals = self.open_originals(copy, listed).filter(|tail| {
             // Without a line that was read, only the whole content is evidence.

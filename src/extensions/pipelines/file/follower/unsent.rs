@@ -1,4 +1,5 @@
-//! Says which files were not sent to their end: in the status, and to a run that is meant to end.
+//! Reports the files that were not sent to their end: in the status, and to a run with
+//! `--exit-at-end`.
 
 use crate::connector::Rest;
 use crate::file::rows::{HELD, Remainder};
@@ -8,27 +9,27 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The longest that a run to the end waits for last rows.
+/// The longest time that a run with `--exit-at-end` waits for rows without a line end.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Lets a run wait for files that were written just after the first.
+/// Extra time that lets a run wait for files which were written just after the first one.
 const WAIT_MARGIN: Duration = Duration::from_secs(2);
 
-/// Files that an error names.
+/// The most files that an error names.
 const NAMED_MAX: usize = 5;
 
 #[derive(Default)]
 pub(super) struct Unsent {
     /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
     waiting_since: Option<Instant>,
-    /// The same for a comparison that was put off.
+    /// Since when the check of a changed file against its checksum has been put off.
     unverified_since: Option<Instant>,
     /// The files of the last error.
     reported: Vec<String>,
 }
 
 impl Unsent {
-    /// Called when all that can be read has been.
+    /// Reports the CSV files with unsent rows. It is called when all readable input has been read.
     pub(super) fn review(
         &mut self,
         tails: &mut dyn Iterator<Item = &Tail>,
@@ -87,7 +88,7 @@ impl Unsent {
     }
 }
 
-/// What a source of lines cannot read.
+/// Returns the files that a source of lines cannot read, as withheld input.
 pub(super) fn unreadable(
     tails: &mut dyn Iterator<Item = &Tail>,
     paths: &BTreeSet<PathBuf>,

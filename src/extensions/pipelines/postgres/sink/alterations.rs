@@ -68,7 +68,8 @@ pub(super) async fn check<'a>(
 }
 
 impl Repair {
-    /// Leaves `targets` and `key` as the clauses will.
+    /// Adds the clauses for renamed, dropped and new columns. It applies the renames to `targets`
+    /// and `key`, and the drops to `targets`.
     fn follow_names(
         &mut self,
         alteration: &Alteration,
@@ -110,7 +111,8 @@ impl Repair {
         }
     }
 
-    /// A type that the source's column has never had is the user's choice. The old one might round.
+    /// Adds the clauses for columns that still have a former type of the source, which might round
+    /// values. A type that the source's column has never had is the user's choice, and stays.
     fn follow_types(&mut self, alteration: &Alteration, targets: &[Target]) {
         let is_unbounded = |kind: &str| kind == "text" || kind == "character varying";
         let is_text = |kind: &str| kind == "text" || kind.starts_with("character varying");
@@ -136,7 +138,7 @@ impl Repair {
             return;
         }
         self.causes.push(format!("the key is now ({})", new.join(", ")));
-        // It has gone already if one of its columns is dropped.
+        // The constraint is already gone if one of its columns was dropped.
         self.clauses
             .extend(constraint.map(|name| format!("DROP CONSTRAINT IF EXISTS {}", quote(name))));
         self.clauses
@@ -146,7 +148,8 @@ impl Repair {
 }
 
 impl Misfit<'_> {
-    /// `truncated` selects the rows that a truncation is about to delete anyway, if there are any.
+    /// Returns the error with the SQL that repairs the table. `truncated` selects the rows that a
+    /// truncation is about to delete anyway, if there are any.
     pub(super) fn into_error(self, truncated: Option<&str>) -> Error {
         let Self { table, is_truncation, repair, .. } = self;
         let sql = table.sql();

@@ -25,7 +25,7 @@ pub(super) enum Mode {
 /// A column's part of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Cell<'a> {
-    /// Keeps its value, or gets its default.
+    /// The change omits the column, which keeps its value or gets its default.
     Absent,
     Null,
     Text(Cow<'a, str>),
@@ -48,13 +48,13 @@ pub(super) enum Action {
     Upsert,
     Delete,
     Truncate,
-    /// Of a table without a key: removes one row that equals `before`, and adds `cells`, if any.
+    /// In a table without a key, removes one row that equals `before`, and adds `cells`, if any.
     Replace,
     /// Gives the row with the key in `before` the key in `cells`.
     Move,
 }
 
-/// One record, understood.
+/// The change that one record makes to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Change<'a> {
     /// The record's index in its batch.
@@ -62,15 +62,15 @@ pub(super) struct Change<'a> {
     /// The table's index.
     pub(super) table: usize,
     pub(super) action: Action,
-    /// One for each column. An upsert or delete has text in all key columns.
+    /// One cell for each column. An upsert or delete has text in all key columns.
     pub(super) cells: Vec<Cell<'a>>,
-    /// The same for the old row, or empty.
+    /// The cells of the old row, or none.
     pub(super) before: Vec<Cell<'a>>,
     pub(super) source_position: Option<SourcePosition<'a>>,
     pub(super) arrival: Arrival<'a>,
     /// Whether a database has made this change, with its own triggers and foreign keys.
     pub(super) is_replicated: bool,
-    /// Whether it was an update there.
+    /// Whether the change was an update in the source database.
     pub(super) is_update: bool,
     /// Whether it lacks unchanged values.
     pub(super) is_partial: bool,
@@ -83,7 +83,8 @@ pub(super) struct Change<'a> {
     /// Whether a row whose key is equal, but spelled differently, may belong to a change that has
     /// overtaken this one in another partition.
     pub(super) needs_spelling: bool,
-    /// What shows the same where the table does not keep the spelling.
+    /// The scales of the key's numbers, which reveal such an overtaking change where the table does
+    /// not keep the spelling.
     pub(super) scales: Scales,
 }
 
@@ -280,7 +281,7 @@ impl Decoder {
             fill_from_key(table, record.key.as_deref(), producer, &mut change.cells)?;
             match lacking(&change.cells).map(|column| &table.columns[column]) {
                 None => {}
-                // The server draws the key, as for a serial column.
+                // The server generates the key, as for a serial column.
                 Some(column)
                     if event.is_none()
                         && !is_deletion
@@ -315,7 +316,8 @@ impl Decoder {
         table.key.iter().all(|column| cells[*column].text().is_some()).then_some(cells)
     }
 
-    /// Keeps a single table from becoming the copy of another that precedes its namesake in a batch.
+    /// If the sink has one table without a source yet, prefers a source table of the same name in
+    /// the batch, even if another table's records come first.
     pub(super) fn prefer_namesake(&self, records: &[Record], sources: &mut [Option<String>]) {
         if let (Mode::Upsert, [table], [source @ None]) = (self.mode, &self.tables[..], sources) {
             let rows = records.iter().filter(|record| record.value.is_some());
@@ -332,8 +334,8 @@ impl Decoder {
         sources[target].as_ref().is_none_or(|source| name.is(source)).then(|| &self.tables[target])
     }
 
-    /// The only table; or the one that the record names; or, unless it is an event, the one that the
-    /// topic's name ends with.
+    /// Picks a record's target table: the only one, or the one that the record names, or, unless
+    /// the record is an event, the one that the topic's name ends with.
     fn route(
         &self,
         record: &Record,
@@ -363,7 +365,8 @@ impl Decoder {
     }
 }
 
-/// Fails if a key that names its columns has others than the table's: rows would merge, or linger.
+/// Fails if the record's key names other columns than the table's key. Distinct rows would then
+/// merge, or deleted rows would remain.
 fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
     let columns = table.key_columns().map(|column| &*column.name);
     let Some(found) = key.and_then(|key| Key::parse(key).other_columns(columns)) else {

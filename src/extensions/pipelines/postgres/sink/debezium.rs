@@ -16,9 +16,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_MICROS: i64 = 86_400_000_000;
-/// From 1970 to 2100.
+/// The milliseconds from 1970 to 2100.
 const USUAL_MILLIS: u64 = 4_102_444_800_000;
-/// From 1970 to the end of 9999.
+/// The milliseconds from 1970 to the end of 9999.
 const MILLIS_MAX: u64 = 253_402_300_800_000;
 /// The timestamps `infinity` and `-infinity`, as the JDBC driver gives them.
 const INFINITIES: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
@@ -31,7 +31,7 @@ const REMEDY: &str = "for Debezium's default encodings, give the column the sour
 pub(super) enum Producer {
     /// Purlin's source, or a plain row.
     Other,
-    /// It has the form of Debezium's.
+    /// The record looks like one of Debezium's.
     Debezium,
     /// The user says that it has Debezium's default encodings, for columns like the target's.
     Declared,

@@ -10,7 +10,8 @@ use crate::postgres::database::OrCannot;
 use crate::record::{KeyHistory, Record};
 use tokio_postgres::Client;
 
-/// Of one table in one write. A single row with another key is evidence enough.
+/// The most keys of one table that are compared in one write. A single row with another key is
+/// evidence enough.
 const COMPARED_MAX: usize = 100;
 
 /// A change's index, and a row with a key.

@@ -32,11 +32,12 @@ use std::sync::Arc;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Statement};
 
-/// Statements that a sink sends before it waits for their results. `join_all` polls so many in order.
+/// The most statements that a sink sends before it waits for their results. `join_all` polls up to
+/// this many in order.
 const PIPELINED_STATEMENTS_MAX: usize = 30;
-/// Bad records that a sink isolates in one attempt. Each costs several statements.
+/// The most bad records that a sink isolates in one attempt. Each costs several statements.
 const REJECTED_MAX: usize = 50;
-/// Prepared statements of a sink: one for each table and set of columns.
+/// The most prepared statements of a sink, which needs one for each table and set of columns.
 const STATEMENTS_MAX: usize = 256;
 
 /// The sink's settings.
@@ -271,8 +272,8 @@ impl Sink for Writer {
 }
 
 impl Writer {
-    /// Leaves its transaction open if it succeeds. The offsets go first, so that an instance which
-    /// has lost a partition blames no record for its successor's rows.
+    /// Writes the records, and leaves the transaction open if it succeeds. The offsets go first, so
+    /// that an instance which has lost a partition blames no record for its successor's rows.
     async fn try_write(
         &mut self,
         records: &[Record],
@@ -331,7 +332,8 @@ impl Writer {
             rejected = self.apply_or_isolate(&changes, records).await?;
         }
         if rejected.is_empty() {
-            // The transaction's locks keep the policies as the changes have met them.
+            // The transaction's locks ensure that these are the policies that applied to the
+            // changes.
             self.settings.check_policies(&self.connection, &self.decoder.tables).await?;
             return Ok(());
         }
@@ -448,7 +450,7 @@ impl Writer {
         Ok(rejected)
     }
 
-    /// Why a change is bad. Without a refusal, its row is missing.
+    /// Says why a change is bad. Without a `refusal` from the server, the cause is a missing row.
     fn explain(&self, change: &Change<'_>, refusal: Option<&DbError>) -> String {
         let table = self.decoder.tables[change.table].label();
         let cause = match refusal {

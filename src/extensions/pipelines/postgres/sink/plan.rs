@@ -6,7 +6,8 @@
 //! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
 //! of one kind to one table are then merged.
 //!
-//! An update sets neither the key nor an identity column. Queries afterwards find where that has mattered.
+//! An update sets neither the key nor an identity column. Queries after the writes find the rows in
+//! which those differ from the change.
 
 use super::changes::{Action, Cell, Change};
 use crate::postgres::catalog::{Table, list, quote};

@@ -1,4 +1,4 @@
-//! Stops a sink from whose role row-level security may hide rows.
+//! Stops a sink if row-level security may hide rows from its role.
 //!
 //! An `UPDATE` or `DELETE` of a hidden row succeeds without effect, and no query tells that from a row
 //! that does not exist. So the policies themselves must show that they hide nothing.

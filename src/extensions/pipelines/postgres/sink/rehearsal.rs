@@ -1,4 +1,4 @@
-//! Tries a sample for `check`. It writes nothing, so it meets types, but no constraint or trigger.
+//! Tries a sample for `check`. It writes nothing, so it tests types, but no constraint or trigger.
 
 use super::changes::{Cell, Decoder};
 use super::{blames_data, keys, state};

@@ -11,20 +11,20 @@ use crate::postgres::database::OrCannot;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-/// The next step for a role that lacks the privilege.
+/// The advice for a role that may not set `session_replication_role`.
 pub(super) const GRANT: &str = "to turn triggers and foreign keys off for change events, run: \
     GRANT SET ON PARAMETER session_replication_role TO the sink's role";
 
 /// Whether the session can turn triggers and foreign keys off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bypass {
-    /// For the changes that need it.
+    /// The session can turn them off for the changes that need it.
     Possible,
     /// The role's or the database's settings do it for all changes.
     Always,
     /// The role lacks the privilege.
     Denied,
-    /// `triggers = true`.
+    /// They stay on, because of `triggers = true` or the mode `insert`.
     Unwanted,
 }
 
@@ -75,7 +75,7 @@ impl Bypass {
 struct Trigger {
     table: usize,
     name: String,
-    /// `ENABLE ALWAYS` or `ENABLE REPLICA`.
+    /// Whether the trigger has `ENABLE ALWAYS` or `ENABLE REPLICA`.
     fires_on_replica: bool,
 }
 
@@ -88,7 +88,8 @@ struct Cascade {
     acts_on_delete: bool,
 }
 
-/// Tables are given by their index. Partitions count for their table.
+/// The triggers and cascading foreign keys of the sink's tables. Tables are given by their index,
+/// and partitions count for their table.
 pub(super) struct Rules {
     triggers: Vec<Trigger>,
     cascades: Vec<Cascade>,

@@ -92,7 +92,8 @@ pub(super) async fn delete(client: &Client, pipeline: &str) -> Result<(), Error>
 impl State {
     /// Creates the tables if they are missing.
     pub(super) async fn open(client: &Client, pipeline: &str) -> Result<Self, Error> {
-        // One transaction. Without the lock, concurrent creations would conflict.
+        // These statements run as one transaction. Without the lock, concurrent creations would
+        // conflict.
         const CREATE: &str = "
             SELECT pg_advisory_xact_lock(hashtext('purlin_offsets'), 0);
             CREATE TABLE IF NOT EXISTS purlin_offsets (
@@ -105,7 +106,8 @@ impl State {
                 pipeline text, target text, generation text,
                 commit_lsn pg_lsn NOT NULL, change bigint NOT NULL,
                 PRIMARY KEY (pipeline, target, generation))";
-        // One transaction. While it waits for its lock, all other sinks wait too.
+        // These statements run as one transaction. The timeout is short, because all other sinks
+        // wait while it waits for its lock.
         const ADD_BASIS: &str = "
             SELECT set_config('lock_timeout', '2s', true);
             ALTER TABLE purlin_offsets ADD COLUMN IF NOT EXISTS basis text";
@@ -245,9 +247,9 @@ impl State {
         Ok(other.or_cannot("read table purlin_truncations")?.is_some())
     }
 
-    /// Fails if a truncation of the whole table would delete the rows of another pipeline. One that
-    /// copies the same records and has not reached it, such as this one under a former name, has
-    /// only rows that must go.
+    /// Fails if a truncation of the whole table would delete the rows of another pipeline. That is
+    /// allowed if the other pipeline copies the same records and has not reached the truncation,
+    /// such as this one under a former name, because all its rows must go.
     pub(super) async fn require_sole_writer(
         &self,
         client: &Client,

@@ -1,4 +1,5 @@
-//! The definitions under which the topic's rows were published, and what an alteration leads to. Pure.
+//! Tracks the table definitions under which the topic's rows were published, and decides what an
+//! alteration leads to. The module does no I/O.
 //!
 //! Invariant: unless a table is *stale*, its published rows are right under its stored definition.
 //! A stale table's changes are still published, until a new copy replaces its rows.
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// With `schema.table`, the key of a stored entry. Each has its own, since they seldom change.
+/// The prefix of an entry's position key, before `schema.table`. Each entry has its own key, since
+/// entries seldom change.
 pub(crate) const DEFINITION_PREFIX: &str = "table:";
 
 /// The setting `on_alter`.
@@ -26,7 +28,7 @@ pub(super) enum OnAlter {
     Ignore,
 }
 
-/// By `schema.table`. Clones are cheap.
+/// The entry of each table, by `schema.table`. Clones are cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Alterations(Arc<BTreeMap<String, Arc<Entry>>>);
 
@@ -36,10 +38,11 @@ struct Entry {
     history: Alteration,
     /// Whether an alteration has ever made a new copy necessary.
     was_altered: bool,
-    /// Whether one was ignored since the last copy began.
+    /// Whether an alteration was ignored since the last copy began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
     is_stale: bool,
+    /// The changes to the table's partitions that have not been verified yet.
     #[serde(default, skip_serializing_if = "UnverifiedPartitions::is_blank")]
     doubts: UnverifiedPartitions,
     /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
@@ -95,7 +98,8 @@ impl Alterations {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
     }
 
-    /// The former names that rows with these `columns` lack, if no copy may have told of them.
+    /// Returns the former column names that rows with these `columns` lack, if sinks may not have
+    /// learned of them from a copy.
     pub(super) fn untold_names(
         &self,
         label: &str,
@@ -159,7 +163,7 @@ impl Alterations {
         self.0.get(label)?.copy
     }
 
-    /// Owes every table a copy, and drops the transaction ids, which may be another server's.
+    /// Marks every table as stale, and drops the transaction ids, which may be another server's.
     pub(super) fn start_anew(&mut self) {
         for entry in Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut) {
             entry.is_stale = true;
@@ -167,7 +171,8 @@ impl Alterations {
         }
     }
 
-    /// `None` for a stale table, since its new copy settles them.
+    /// Returns the table's unverified partitions, or `None` for a stale table, whose new copy makes
+    /// them irrelevant.
     pub(super) fn doubts(&self, label: &str) -> Option<&UnverifiedPartitions> {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }

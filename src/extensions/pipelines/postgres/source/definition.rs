@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-/// One reading of the catalog.
+/// A table's definition, as one reading of the catalog shows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Definition {
     /// The table's OID.
@@ -27,7 +27,8 @@ pub(super) struct Definition {
     last_number: i16,
     /// The numbers of the key's columns.
     key: Vec<i16>,
-    /// With a full identity, the stream does not show the key. A new OID then shows a gap in it.
+    /// The OID of the primary key of a table with a full replica identity. The stream does not show
+    /// such a key, so only a new OID reveals that it was dropped and added again.
     key_constraint: u32,
     /// A hash of the files of the table and its partitions. Any rewrite changes it.
     storage: i32,
@@ -54,8 +55,8 @@ struct Attribute {
     fields: Option<i32>,
 }
 
-/// One row for each column, of which a table's first has its partitions. It takes no locks on the
-/// tables, so it never waits for an `ALTER TABLE`.
+/// The query returns one row for each column, and a table's first row also has its partitions. It
+/// takes no locks on the tables, so it never waits for an `ALTER TABLE`.
 const QUERY: &str = "
     WITH RECURSIVE tree (root, part) AS (
         SELECT given, given FROM unnest($1::oid[]) given

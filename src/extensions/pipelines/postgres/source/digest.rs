@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Digest(pub(super) i64);
 
-/// Digests are stored where users without access to the rows can read them. The server's system
-/// identifier, which takes a login to learn, keeps those users from testing a guess.
+/// The salt of digests, which are stored where users without access to the rows can read them. It
+/// is the server's system identifier, which takes a login to learn, so those users cannot test a
+/// guess.
 pub(super) struct Salt(String);
 
 impl Salt {

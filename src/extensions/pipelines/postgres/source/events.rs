@@ -99,21 +99,23 @@ impl Layout {
         self.truncation_note.clone_from(&self.row_note);
     }
 
-    /// Has superseded rows tell which names they lack, because sinks that only add rows get them.
+    /// Makes superseded rows list the column names that they lack, because sinks that only add rows
+    /// get them.
     pub(super) fn announce_gone(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_note = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
         }
     }
 
-    /// Has rows tell which names they lack after an ignored alteration, unless they tell more already.
+    /// Makes rows list the column names that they lack after an ignored alteration, unless they
+    /// already have a note.
     pub(super) fn announce_ignored(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_note.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
         }
     }
 
-    /// Has truncations name another table of their topic.
+    /// Makes truncations name another table of their topic.
     pub(super) fn set_neighbour(&mut self, neighbour: Option<Neighbour>) {
         self.neighbour = neighbour.as_ref().map(Neighbour::to_header);
     }
@@ -128,8 +130,9 @@ impl Layout {
         self.copy = copy.map(copy_header);
     }
 
-    /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows
-    /// tell the former too, for sinks whose transform hides the columns of a truncation.
+    /// Makes truncations carry the table's alterations and its present description. With `is_copy`,
+    /// the rows carry the alterations too, for sinks whose transform hides the columns of a
+    /// truncation.
     pub(super) fn announce(
         &mut self,
         past: &Alteration,
@@ -267,7 +270,7 @@ impl Events {
         self.spans.len()
     }
 
-    /// Their size.
+    /// The bytes of the records so far.
     pub(super) fn bytes(&self) -> usize {
         self.buffer.len()
     }

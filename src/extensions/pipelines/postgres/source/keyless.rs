@@ -7,7 +7,8 @@ use crate::postgres::catalog::{Table, quote};
 use aws_lc_rs::digest::{Context, SHA256};
 use pg_walstream::ColumnData;
 
-/// An SQL expression for a row's digest. No text has a NUL, so other values give other bytes.
+/// Returns an SQL expression for a row's digest. NUL separates the values, and no text contains it,
+/// so different rows give different bytes.
 pub(super) fn digest_sql(table: &Table) -> String {
     let mut sql = "sha256(''::bytea".to_owned();
     for column in table.columns.iter().filter(|column| !column.is_generated) {

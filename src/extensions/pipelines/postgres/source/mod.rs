@@ -67,7 +67,7 @@ use succession::EarlierRows;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Bytes of an identifier in PostgreSQL.
+/// The most bytes in a PostgreSQL identifier.
 const IDENTIFIER_BYTES_MAX: usize = 63;
 
 /// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
@@ -85,7 +85,8 @@ pub(super) struct Connector {
     tombstones: bool,
     heartbeat: Option<Duration>,
     on_alter: Option<OnAlter>,
-    /// `None` stops the source, since a copy may either mirror the table or archive its old partitions.
+    /// Whether copies keep the rows of a detached partition. With `None`, a detachment stops the
+    /// source, since a copy may either mirror the table or archive its old partitions.
     keeps_detached_rows: Option<bool>,
     omissions: Omissions,
     earlier_rows: Option<EarlierRows>,
@@ -123,7 +124,8 @@ impl Connector {
         self.publication.clone().unwrap_or_else(|| self.slot(context))
     }
 
-    /// A source without initial copies makes none unasked.
+    /// Returns the setting `on_alter`. By default, a source without initial copies stops, and does
+    /// not copy.
     fn on_alter(&self) -> OnAlter {
         self.on_alter.unwrap_or(if self.snapshot { OnAlter::Copy } else { OnAlter::Stop })
     }
@@ -422,14 +424,15 @@ struct Reader {
     settings: Connector,
     publication: String,
     published: Option<Vec<u32>>,
-    /// One for each table, and when they were last compared with the catalog.
+    /// Each table's membership in the publication. `verified_at` is when these were last compared
+    /// with the catalog.
     members: Vec<Known>,
     verified_at: Instant,
     scope: Scope,
     committed: watch::Receiver<Positions>,
     position: Position,
     seal: Seal,
-    /// As the runner has stored them, or is going to.
+    /// The alterations as the runner has stored them, or is about to.
     stored_alterations: Alterations,
     captures: Captures,
     /// The requests that the position has taken up. The next batch removes them.
@@ -557,7 +560,8 @@ impl Reader {
         }
     }
 
-    /// The stream says nothing when a table is lost. The next attempt copies it again, or stops.
+    /// Fails if a table was dropped, renamed or unpublished, which the stream does not report. The
+    /// next attempt copies it again, or stops.
     async fn verify_tables(&mut self) -> Result<(), Error> {
         let Scope { connection, tables, .. } = &self.scope;
         let members = Publication::members(connection, &self.publication, tables).await?;

@@ -30,7 +30,7 @@ impl Partition {
 pub(super) struct Identities(BTreeMap<Vec<Arc<str>>, BTreeSet<u32>>);
 
 impl Identities {
-    /// Returns whether the partition is new among them.
+    /// Records a partition's identity. Returns whether it is newly known to lack a full one.
     pub(super) fn describe(&mut self, partition: &Partition) -> bool {
         let mut was_known = false;
         self.0.retain(|_, partitions| {

@@ -44,7 +44,8 @@ impl TryFrom<String> for Lsn {
 pub(super) struct Position {
     /// The replication slot. It is stored before it is created, so any other slot is foreign.
     pub(super) slot: String,
-    /// Random, and constant until the pipeline is deleted. LSNs compare only within one.
+    /// A random name for this history of the source. It changes when the pipeline is deleted, or
+    /// starts anew after losing its slot. LSNs compare only within one generation.
     pub(super) generation: String,
     /// Every transaction that committed before this is complete. `None` until the first record.
     pub(super) lsn: Option<Lsn>,
@@ -65,7 +66,8 @@ pub(super) struct Position {
     /// The oldest transaction that ran at the last reading of the catalog, if a table is partitioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) horizon: Option<u32>,
-    /// They are stored under keys of their own, which [`Self::changes`] leaves out.
+    /// The tables' definitions. They are stored under their own keys, which [`Self::changes`]
+    /// leaves out.
     #[serde(skip)]
     pub(super) alterations: Alterations,
 }
@@ -77,7 +79,7 @@ pub(super) struct Known {
     pub(super) table: u32,
     /// The OID of its entry in the publication. Leaving and joining again gives a new one.
     pub(super) membership: u32,
-    /// Releases before 0.2.0 have not stored it.
+    /// The publication's terms for the table. Releases before 0.2.0 did not store them.
     #[serde(default)]
     pub(super) terms: Option<Terms>,
 }
@@ -110,9 +112,9 @@ impl Known {
 /// A reason to doubt that a publication has sent all changes of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gap {
-    /// The table has left it for a while.
+    /// The table was out of the publication for a while.
     Absence,
-    /// Its options were set. Nothing tells whether they ever had other values.
+    /// The publication's options were set. Nothing tells whether they ever had other values.
     Options,
 }
 
@@ -136,7 +138,7 @@ pub(super) struct Copying {
     /// The key of the last row, or the `Frontier` of a table without one. Release 1691147 stored it.
     #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
-    /// That key as it is stored.
+    /// The encrypted form of `key`, which is what is stored.
     #[serde(default)]
     pub(super) sealed_key: Option<String>,
     /// Whether the topic has all rows already. Their changes are then published throughout.
@@ -161,7 +163,7 @@ impl Copying {
         self.columns.first() == Some(&0)
     }
 
-    /// Returns false if there is no key to resume at.
+    /// Decrypts the stored key. Returns false if there is no key to resume at.
     pub(super) fn restore_key(&mut self, seal: &Seal) -> bool {
         if let Some(sealed) = &self.sealed_key {
             self.key = seal.open(sealed).unwrap_or_default();

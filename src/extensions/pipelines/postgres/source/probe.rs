@@ -1,4 +1,4 @@
-//! Settles the [`UnverifiedPartitions`] about partitions by reading their rows.
+//! Verifies [`UnverifiedPartitions`] by reading their rows, to find changes that the WAL omits.
 
 use super::alterations::OnAlter;
 use super::digest::Digest;
@@ -19,7 +19,8 @@ const DEPARTURE: &str = "a partition was detached or dropped";
 
 /// Why a table's published rows are wrong.
 enum Fault {
-    /// A partition with rows has left it. Old ones often do so because a copy archives their rows.
+    /// A partition with rows has left the table. Old partitions are often removed because a copy
+    /// archives their rows.
     Departure,
     Other(String),
 }
@@ -43,7 +44,7 @@ pub(super) struct Probe {
 #[derive(Default)]
 struct Pending {
     running: Vec<u32>,
-    /// The first that had not begun.
+    /// The first transaction id that had not been assigned.
     next: u32,
 }
 
@@ -147,7 +148,7 @@ impl Probe {
     }
 }
 
-/// With the OID of each table.
+/// Returns the copied tables that have unverified changes, each with its OID.
 pub(super) fn unverified_changes<'a>(
     scope: &'a Scope,
     position: &'a Position,

@@ -11,7 +11,7 @@ use crate::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
 use tokio_postgres::{Client, Error};
 
-/// SQL conditions for rows of the whole table.
+/// SQL conditions that select a table's unsent and doubtful rows.
 #[derive(Default)]
 pub(super) struct Provenance {
     unsent: Vec<String>,
@@ -60,7 +60,7 @@ impl Provenance {
         any(self.unsent.iter().cloned())
     }
 
-    /// The rows that it may lack. Some of them are unsent.
+    /// The rows that the topic may lack. Some of them are unsent.
     pub(super) fn doubtful_rows(&self) -> String {
         any(self.doubtful.iter().cloned())
     }
@@ -75,7 +75,7 @@ pub(super) struct Relogging {
 }
 
 impl Relogging {
-    /// For the rewritten partitions.
+    /// Loads the traces that `SET LOGGED` may have left in the rewritten partitions.
     pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
         // If a later command has updated that row, the link to a new TOAST table still tells. So may the
         // indexes, which are rebuilt some commands later.
@@ -139,7 +139,8 @@ const IS_UNTOUCHED: &str = "xmax = '0'::xid";
 
 /// How a table became a partition.
 pub(super) struct Link {
-    /// Those of itself and its own partitions that hold rows, and are new to the table.
+    /// The tables that hold its rows and are new to the source's table: itself, or its own
+    /// partitions.
     leaves: Vec<u32>,
     xid: u32,
     command: u32,
@@ -150,7 +151,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// `None` if it is no partition.
+    /// Loads how table `oid` was attached. Returns `None` if it is not a partition.
     pub(super) async fn load(
         client: &Client,
         oid: u32,
@@ -174,7 +175,7 @@ impl Link {
         }))
     }
 
-    /// The rows that it had before.
+    /// Returns a condition for the rows that the partition had before it was attached.
     fn unsent_rows(&self, doubts: &UnverifiedPartitions) -> String {
         let Self { xid, command, .. } = self;
         let is_new = |leaf: &&u32| self.creation.is_some() || !doubts.may_have_forgotten(**leaf);
@@ -187,7 +188,8 @@ impl Link {
         }))
     }
 
-    /// The rows that it may have had before. `None` if it can have had none.
+    /// Returns a condition for the rows that the partition may have had before it was attached, or
+    /// `None` if it can have had none.
     pub(super) fn suspect_rows(
         &self,
         table: &Table,
@@ -213,7 +215,8 @@ impl Link {
     /// Conditions for rows that the stream has brought.
     fn rows_of(&self, writers: &Writers) -> Vec<String> {
         let first = writers.first();
-        // It may have attached the table in a savepoint, or written to it before it was detached.
+        // The first writer may have attached the table in a savepoint, or written to it before it
+        // was detached.
         if precedes(first, self.xid) && self.creation.is_none() {
             return Vec::new();
         }
@@ -233,8 +236,9 @@ impl Link {
     }
 }
 
-/// The first row of a new file takes its first place. `VACUUM` can free that place, but only after the
-/// transactions that overlap the load have ended.
+/// Returns a condition for streamed rows, which holds if the partition was empty before the
+/// stream's first row. The first row of a new file takes its first slot. `VACUUM` can free that
+/// slot, but only after the transactions that overlap the load have ended.
 fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &Writers) -> Option<String> {
     Some(format!(
         "NOT ({}) AND EXISTS (SELECT FROM {} WHERE tableoid = {} AND ctid = '(0,1)' AND {})",
@@ -254,7 +258,8 @@ pub(super) fn written_by(xids: &[u32]) -> String {
     format!("xmin = ANY('{{{}}}'::xid[])", list(xids.iter().map(u32::to_string)))
 }
 
-/// The id of a frozen row may be so old that its age is negative.
+/// Returns a condition for the rows from before transaction `xid`. The id of a frozen row may be so
+/// old that its age is negative.
 pub(super) fn older_than(xid: u32) -> String {
     format!("age(xmin) NOT BETWEEN 0 AND age('{xid}'::xid)")
 }

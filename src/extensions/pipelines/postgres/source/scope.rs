@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_postgres::types::PgLsn;
 
-/// A commit is in the WAL before the catalog shows it. The source looks so often, with this pause.
+/// How many times the source reads the catalog for a change, because a commit is in the WAL before
+/// the catalog shows it.
 const CATALOG_ATTEMPTS: usize = 5;
 
 pub(super) struct Scope {
@@ -31,7 +32,7 @@ pub(super) struct Scope {
     pub(super) sharing_topic: Vec<String>,
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
-    /// `None` until the user has chosen.
+    /// The setting `detached_rows`. It is `None` until the user has chosen.
     pub(super) keeps_detached_rows: Option<bool>,
     /// The tables whose earlier rows were published by a deleted pipeline, in a deleted topic.
     pub(super) erased: Vec<String>,

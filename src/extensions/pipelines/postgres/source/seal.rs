@@ -10,7 +10,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use purlin_base::env::rng;
 use std::num::NonZeroU32;
 
-/// The identifier is a time in microseconds and a process id, so a guess must be costly.
+/// The PBKDF2 iterations. The identifier is only a time in microseconds and a process id, so each
+/// guess must be costly.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).expect("invariant: it is not zero");
 
 pub(super) struct Seal(LessSafeKey);
@@ -25,7 +26,7 @@ impl Seal {
         Self(LessSafeKey::new(key))
     }
 
-    /// A random nonce and the ciphertext, in base64.
+    /// Encrypts `key`. Returns a random nonce and the ciphertext, in base64.
     pub(super) fn close(&self, key: &[String]) -> String {
         let mut data = serde_json::to_vec(key).expect("invariant: strings are JSON");
         let random = rng::id_bytes();
@@ -36,7 +37,7 @@ impl Seal {
         BASE64.encode([&nonce[..], &data].concat())
     }
 
-    /// `None` if it was sealed for another server.
+    /// Decrypts a key. Returns `None` if it was sealed for another server.
     pub(super) fn open(&self, sealed: &str) -> Option<Vec<String>> {
         let mut data = BASE64.decode(sealed).ok()?;
         let (nonce, data) = data.split_first_chunk_mut::<NONCE_LEN>()?;

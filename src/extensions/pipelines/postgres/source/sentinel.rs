@@ -1,7 +1,8 @@
-//! Notices a `TRUNCATE` that leaves no trace in the catalog. Pure.
+//! Notices a `TRUNCATE` that leaves no trace in the catalog. The module does no I/O.
 //!
-//! A transaction that has made a partition's file, by creating the partition or by truncating the whole
-//! table, truncates that file in place. The first row that it wrote there is the witness: it is gone then.
+//! A transaction that has made a partition's file, by creating the partition or by truncating the
+//! whole table, truncates that file in place. The first row that it wrote there is the *sentinel*:
+//! if that row is gone, the file was truncated.
 
 use super::digest::Digest;
 use serde::{Deserialize, Serialize};
@@ -19,11 +20,12 @@ pub(super) struct Write {
 struct SentinelRow {
     partition: u32,
     xid: u32,
-    /// Its transaction has deleted it, or it was inserted again. Whether it exists then proves nothing.
+    /// Whether the row's own transaction has deleted it, or it was inserted again. Its existence
+    /// then proves nothing.
     is_lost: bool,
 }
 
-/// At most one for each partition.
+/// The sentinel rows of a table, by digest. Each partition has at most one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SentinelRows(BTreeMap<Digest, SentinelRow>);
 
@@ -32,7 +34,7 @@ impl SentinelRows {
         self.0.is_empty()
     }
 
-    /// Takes the row of `write`, unless the partition has a sentinel.
+    /// Makes the row of `write` the partition's sentinel, unless it has one.
     pub(super) fn appoint(&mut self, partition: u32, write: Write) {
         if self.0.values().all(|sentinel| sentinel.partition != partition) {
             let sentinel = SentinelRow { partition, xid: write.xid, is_lost: write.new.is_none() };
@@ -40,12 +42,14 @@ impl SentinelRows {
         }
     }
 
+    /// Updates the sentinel that `write` changes, if there is one.
     pub(super) fn follow(&mut self, write: Write) {
         let Some(row) = write.old.or(write.new) else { return };
         let Some(mut sentinel) = self.0.remove(&row) else { return };
         sentinel.is_lost |=
             write.old.is_none() || (write.new.is_none() && write.xid == sentinel.xid);
-        // A later transaction that has found the row settles the matter.
+        // If a later transaction has found the row, it was not truncated, and the sentinel is
+        // dropped.
         if sentinel.is_lost || write.xid == sentinel.xid {
             self.0.insert(write.new.unwrap_or(row), sentinel);
         }
@@ -57,6 +61,7 @@ impl SentinelRows {
         all.map(|(row, sentinel)| (sentinel.partition, (!sentinel.is_lost).then_some(*row)))
     }
 
+    /// Removes the sentinels that have been examined.
     pub(super) fn dismiss(&mut self, examined: &Self) {
         self.0.retain(|_, sentinel| !examined.has(sentinel));
     }

@@ -146,7 +146,8 @@ impl Publication {
         Ok(known.collect())
     }
 
-    /// The ordinary tables that it publishes without naming them. Only those can become unlogged.
+    /// Returns the ordinary tables that the publication includes without naming them. Only those
+    /// can become unlogged.
     pub(super) async fn unnamed(
         client: &Client,
         name: &str,

@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
     connection: Connection,
     stamp: Stamp,
     tables: VecDeque<Table>,
-    /// By OID. The locks keep them as they are.
+    /// The tables' definitions by OID. The snapshot's locks keep them from changing.
     definitions: BTreeMap<u32, Definition>,
     /// Reads the first of `tables`.
     scan: Option<Scan>,
@@ -36,7 +36,7 @@ struct Scan {
     layout: Layout,
     /// The positions of the key's columns in a row.
     key: Vec<usize>,
-    /// For a table without a key.
+    /// Counts equal rows, if the table has no key.
     tally: Option<Tally>,
     /// See [`Copying::is_repeat`].
     is_repeat: bool,

@@ -55,7 +55,7 @@ struct Relation {
     /// Whether it is going to be copied again, since `table` has other columns or values.
     is_stale: bool,
     partitions: Identities,
-    /// As the stream has described them.
+    /// The columns as the stream has described them.
     columns: Vec<ColumnInfo>,
     /// For a partitioned table, the end of the WAL when it was last compared with the catalog.
     reviewed_to: Option<Lsn>,
@@ -286,7 +286,7 @@ impl Stream {
         Ok(output.position.count(stamp.sequence).then_some(*stamp))
     }
 
-    /// `None` if the table's changes are not wanted.
+    /// Returns the table's relation, or `None` if its changes are not wanted.
     fn relation(&self, oid: u32, output: &Output<'_>) -> Result<Option<&Relation>, Error> {
         match self.relations.get(&oid) {
             _ if !output.position.has_started(oid) => Ok(None),
@@ -301,7 +301,8 @@ fn malformed(why: &str) -> Error {
 }
 
 impl Relation {
-    /// `None` for changes that identify no row, if a new copy has their effect.
+    /// Builds the relation from the stream's description. Returns `None` if the changes identify no
+    /// row, and a new copy will include their effect.
     async fn new(
         scope: &Scope,
         position: &Position,
@@ -342,7 +343,8 @@ impl Relation {
             true => key.as_ref().is_some_and(|key| key.contains(&column_index)),
             false => columns[column_index].is_key(),
         };
-        // Without a key, whole rows stand for themselves. A key that the rows lack does not.
+        // In a table without a key, the whole row identifies itself. That does not hold if the
+        // table has a key that these rows lack.
         let is_keyless = has_full_identity && table.key.is_empty();
         if !is_keyless && !(0..columns.len()).any(is_key) {
             if is_stale {
@@ -369,7 +371,7 @@ impl Relation {
             }));
             description.key.extend(is_key(column_index).then(|| column.name.to_string()));
         }
-        // In the order of the index, as in the schema of the copy.
+        // The key's columns are sorted in the order of the index, as in the schema of the copy.
         let order = definition.map(Definition::key_names).unwrap_or_default();
         description.key.sort_dyn_by_key(|name| order.iter().position(|part| part == name));
         let mut layout = Layout::new(&scope.identity, schema, name, fields);
@@ -416,7 +418,8 @@ impl Relation {
         }
     }
 
-    /// Some publications send generated columns, which a copy leaves out.
+    /// Returns the row's digest without generated columns, which some publications send but a copy
+    /// leaves out.
     fn keyless_digest(&self, row: &[ColumnData]) -> String {
         let generated = || self.table.columns.iter().filter(|column| column.is_generated);
         let is_copied = |sent: &ColumnInfo| generated().all(|column| column.name != *sent.name);
@@ -596,7 +599,8 @@ impl Output<'_> {
         }
     }
 
-    /// `old` holds all columns if `is_whole`, and otherwise the key. It is absent if neither is needed.
+    /// Publishes an update. `old` holds all columns if `is_whole`, and otherwise the key. It is
+    /// absent if neither is needed.
     async fn update(
         &mut self,
         relation: &Relation,

@@ -15,13 +15,14 @@ pub(super) struct Subjects {
 }
 
 impl Subjects {
-    /// `None` outside a run.
+    /// Returns `None` unless the context has a registry and a sink topic, as it does in a run.
     pub(super) fn new(context: &Context, tables: usize) -> Option<Self> {
         let registry = context.registry.clone()?;
         Some(Self { registry, topic: context.sink_topic.clone()?, has_one_table: tables == 1 })
     }
 
-    /// As with Confluent's `TopicNameStrategy`, or its `TopicRecordNameStrategy` if tables share a topic.
+    /// Names a table's subject as Confluent's `TopicNameStrategy` does, or its
+    /// `TopicRecordNameStrategy` if tables share a topic.
     fn name(&self, label: &str) -> String {
         let part = topic_part(label);
         match self.topic.contains(TABLE_PLACEHOLDER) || self.has_one_table {

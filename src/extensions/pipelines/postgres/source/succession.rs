@@ -1,4 +1,5 @@
-//! Decides what becomes of the rows that sinks have from an earlier capture of a table. Pure.
+//! Decides what becomes of the rows that sinks have from an earlier capture of a table. The module
+//! does no I/O.
 
 use super::position::{Known, Position};
 use crate::captures::Past;
@@ -19,8 +20,8 @@ impl EarlierRows {
     }
 }
 
-/// Has each table whose topic has another past copied after a truncation. Returns those tables whose
-/// earlier rows have left the cluster with both their pipeline and their topic.
+/// Plans a truncation and a new copy for each table whose earlier events must be replaced. Returns
+/// the tables whose earlier pipeline and topic were both deleted.
 pub(super) fn plan(
     position: &mut Position,
     tables: &[Table],

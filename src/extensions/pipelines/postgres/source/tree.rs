@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Tree {
     /// The OID of each partition, and the transaction that made it one. One that is being detached is absent.
     links: Vec<(u32, u32)>,
-    /// For those that no longer have their first file: the OID, the file, and the transaction that last
-    /// wrote their row in `pg_class`.
+    /// For each partition that no longer has its first file: its OID, the file, and the transaction
+    /// that last wrote its row in `pg_class`.
     files: Vec<(u32, u32, u32)>,
-    /// Those that are partitioned themselves, and so have no file.
+    /// The partitions that are partitioned themselves, and so have no file.
     branches: Vec<u32>,
-    /// For those that have a TOAST table, both OIDs.
+    /// The OIDs of each partition that has a TOAST table, and of that table.
     toasts: Vec<(u32, u32)>,
 }
 

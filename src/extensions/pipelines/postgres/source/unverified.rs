@@ -1,8 +1,9 @@
-//! The changes to a table's partitions that the WAL omits. Pure.
+//! Tracks the changes to a table's partitions that the WAL omits. The module does no I/O.
 //!
-//! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before it
-//! became one. The catalog shows both only as [`UnverifiedPartitions`], because `VACUUM FULL` also replaces a file, and
-//! most new partitions are empty. The stream and the rows themselves settle them.
+//! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before
+//! it became one. The catalog cannot prove either, because `VACUUM FULL` also replaces a file, and
+//! most new partitions are empty. So such partitions are kept as [`UnverifiedPartitions`], until
+//! the stream or their rows show what happened.
 
 use super::sentinel::{SentinelRows, Write};
 use super::tree::Tree;
@@ -10,9 +11,10 @@ use super::writers::{Writers, precedes};
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
 
-/// Former partitions of a table that are recognised if they are attached again.
+/// The most former partitions of a table that are recognised if they are attached again.
 const DETACHED_PARTITIONS_MAX: usize = 1_024;
-/// Such transactions for all new partitions of a table. The rows of further ones stay unverified.
+/// The most writing transactions that are remembered for all new partitions of a table together.
+/// The rows of further ones stay unverified.
 const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// A partition that has a new file.
@@ -47,18 +49,20 @@ pub(super) struct Changes {
     pub(super) joined: Vec<u32>,
     /// Former partitions that were attached again.
     pub(super) returned: Vec<Departure>,
-    /// Those that may have been detached or dropped.
+    /// The partitions that may have been detached or dropped.
     pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
     /// Whether a change of the columns has rewritten them all.
     pub(super) is_table_rewritten: bool,
-    /// For those written by the transaction that made their file.
+    /// The sentinel rows of the partitions that were written by the transaction that made their
+    /// file.
     pub(super) witnesses: SentinelRows,
-    /// Those of which no row was ever published.
+    /// The partitions of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
 }
 
 impl Changes {
+    /// Whether any change still has to be verified.
     pub(super) fn is_open(&self) -> bool {
         !(self.joined.is_empty()
             && self.returned.is_empty()
@@ -76,16 +80,18 @@ impl Changes {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UnverifiedPartitions {
+    /// The changes that have yet to be verified.
     open: Changes,
-    /// Those that the copy in progress settles.
+    /// The changes that need no verification once the copy in progress ends.
     copying: Changes,
     /// Whether an abandoned copy may have sent some of their rows.
     is_second_copy: bool,
-    /// For the joined partitions, and those that the stream has named before the catalog did.
+    /// The writers of the joined partitions, and of those that the stream has named before the
+    /// catalog did.
     writers: Vec<Writers>,
     /// The latest partitions that have left the table.
     detached: Vec<Departure>,
-    /// The highest OID of those that left before them.
+    /// The highest OID of the partitions that no longer fit into `detached`.
     forgotten: u32,
     /// The last transaction that truncated the whole table, which is published.
     truncated_by: Option<u32>,
@@ -133,7 +139,7 @@ impl UnverifiedPartitions {
             let is_unexamined = self.open.joined.contains(&oid);
             self.detached.push(Departure { oid, horizon: horizon.filter(|_| !is_unexamined) });
         }
-        // These came and went between the readings.
+        // These partitions were attached and detached between the two readings.
         for oid in self.writers.iter().map(Writers::partition) {
             if is_unknown(oid, now, &self.detached) {
                 self.detached.push(Departure { oid, horizon: None });
@@ -260,7 +266,8 @@ impl UnverifiedPartitions {
             now.leaves().all(|oid| open.has_arrived(oid) || is_rewritten(oid));
     }
 
-    /// A copy of the table settles all of them. It has no rows of the `empty` partitions.
+    /// Records the start of a copy, which will resolve all open changes. The copy has no rows of
+    /// the `empty` partitions.
     pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
         let open =
             std::mem::replace(&mut self.open, Changes { unwritten: empty, ..Changes::default() });

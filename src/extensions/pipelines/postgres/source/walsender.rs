@@ -70,7 +70,7 @@ impl WalSender {
     pub(super) async fn confirm(&mut self, Lsn(lsn): Lsn) -> Result<(), Error> {
         let now_ms = purlin_base::env::clock::Clock::now(&purlin_base::env::clock::SystemClock).0;
         let mut body = vec![b'r'];
-        // Written, flushed and applied.
+        // The same LSN is reported as written, flushed and applied.
         (0..3).for_each(|_| body.put_u64(lsn));
         body.put_i64((now_ms - super::POSTGRES_EPOCH_MS) * 1000);
         body.put_u8(1);

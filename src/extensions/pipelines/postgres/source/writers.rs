@@ -1,4 +1,5 @@
-//! The published transactions that may have written to a new partition. Pure.
+//! Tracks the published transactions that may have written to a new partition. The module does no
+//! I/O.
 //!
 //! A change does not name its partition, so any change of the table counts, from the partition's first on.
 
@@ -44,7 +45,8 @@ impl Writers {
         self.first_row
     }
 
-    /// No published row has an older id, since that of a savepoint follows its transaction's.
+    /// Returns the id of the oldest writer. No published row has an older one, since the id of a
+    /// savepoint follows its transaction's.
     pub(super) fn oldest(&self) -> u32 {
         self.later.first().copied().filter(|xid| precedes(*xid, self.first)).unwrap_or(self.first)
     }

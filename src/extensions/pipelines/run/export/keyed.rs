@@ -12,14 +12,14 @@ use purlin_base::types::Offset;
 use std::collections::VecDeque;
 
 impl Export<'_> {
-    /// Before a round: sets how far it may read.
+    /// Sets how far the next round may read.
     pub(super) async fn steer(&mut self) -> Result<(), Error> {
         let positions = self.written();
         let Some(order) = &mut self.order else { return Ok(()) };
         order.steer(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions).await
     }
 
-    /// After a round's reading: leaves in `input` what may be written now.
+    /// Leaves in `input` only those records of a round that may be written now.
     pub(super) async fn screen(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
         let Some(order) = &mut self.order else { return Ok(()) };
         for topic in order.screen(input) {

@@ -1,16 +1,18 @@
-//! Which records must wait for which. Pure.
+//! Tracks which records must wait for records of other partitions. The module does no I/O.
 
 use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 
-/// More steps between two partitions are merged in pairs, which only makes records wait longer.
+/// The most steps between two partitions. Beyond that they are merged in pairs, which only makes
+/// records wait longer.
 const STEPS_MAX: usize = 1 << 16;
 
-/// No limit.
+/// The offset that stands for no limit.
 pub(super) const OPEN: Offset = Offset(i64::MAX);
 
-/// For a partition and another one: offsets in the first, each with the position that the other must
-/// have reached before. Both rise, since a step that an earlier one implies is left out.
+/// The waits of each partition for each other one. A *step* maps an offset in the first to the
+/// position that the other must reach before it. Both rise from step to step, since a step that an
+/// earlier one implies is left out.
 #[derive(Debug, Default)]
 pub(super) struct Gates(BTreeMap<(usize, usize), BTreeMap<Offset, Offset>>);
 

@@ -1,4 +1,4 @@
-//! Orders the records of a key that is in several partitions. Pure.
+//! Orders the records of a key that is in several partitions. The module does no I/O.
 //!
 //! The first rule that applies decides which of two records is the earlier one:
 //! 1. Their sequences, if both are events of one stream.
@@ -31,7 +31,7 @@ impl Identity {
     }
 }
 
-/// What orders one record.
+/// The facts about one record by which it is ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sighting {
     pub(super) partition: usize,
@@ -42,7 +42,7 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    /// By their sequences, or else their timestamps.
+    /// Whether this record follows `other`, by their sequences or else their timestamps.
     pub(super) fn follows(self, other: Self) -> bool {
         let by_sequence = self.sequence.zip(other.sequence).and_then(|(a, b)| a.order(b));
         by_sequence.unwrap_or_else(|| self.timestamp_ms.cmp(&other.timestamp_ms)).is_gt()
@@ -52,7 +52,7 @@ impl Sighting {
 /// A key's records in one partition.
 #[derive(Debug, Clone, Copy)]
 struct Run {
-    /// The first that the sink has yet to apply.
+    /// The first of these records that the sink has yet to apply.
     unread: Option<Sighting>,
     last: Sighting,
 }
@@ -65,7 +65,7 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    /// The records of one partition must come in order.
+    /// Adds a record to its key's run. The records of one partition must come in order.
     pub(super) fn add(&mut self, key: Identity, mut sighting: Sighting, is_applied: bool) {
         let key_bytes = key.bytes();
         let runs = self.by_key.entry(key).or_insert_with(|| {
@@ -125,7 +125,8 @@ impl Rules<'_> {
         self.additions.iter().take_while(is_beyond).count()
     }
 
-    /// `are_both_unapplied` if neither record has been applied. Otherwise a tie keeps the order of arrival.
+    /// Orders two records of a key, if a rule applies. The partition count breaks a tie only if
+    /// `are_both_unapplied`. Otherwise a tie keeps the order of arrival.
     fn order(
         &self,
         key: &Identity,
@@ -213,7 +214,8 @@ impl Moves {
         }
     }
 
-    /// Keeps the same one on every run.
+    /// Records a conflict. It keeps the one with the lowest positions, so that each run reports the
+    /// same.
     fn note_conflict(&mut self, mut records: [Sighting; 2]) {
         records.sort_dyn_by_key(|record| record.partition);
         let positions_of = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));

@@ -20,13 +20,14 @@ use purlin_client_core::partitioner::{Partitioner, murmur2};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-/// Those of the Java client and of librdkafka. With any other, most keys count as displaced.
+/// The partitioners of the Java client and of librdkafka. With any other, most keys count as
+/// displaced.
 const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32];
 
 /// The size of the filter of displaced keys.
 const FILTER_WORDS: usize = 1 << 17;
 
-/// The tables whose truncations one scan keeps. A source has far fewer.
+/// The most tables whose truncations one scan keeps. A source has far fewer.
 const TRUNCATED_MAX: usize = 1 << 14;
 
 /// The partition and the offset of a record of a topic.
@@ -44,7 +45,8 @@ pub(super) fn identity(record: &Record) -> Identity {
     }
 }
 
-/// `None` for a record that no other must follow.
+/// Hashes the record's key, or else its table. Returns `None` for a record with neither, which
+/// needs no order.
 fn hash(record: &Record) -> Option<usize> {
     record.key.as_deref().or_else(|| table_of(record)).map(|bytes| murmur2(bytes) as usize)
 }
@@ -66,12 +68,12 @@ fn sighting(record: &Record) -> (Action, Sighting) {
 
 /// A table's truncations in a scan.
 struct Truncated {
-    /// The last one in the first partition that has any.
+    /// The last truncation in the first partition that has any.
     last: Sighting,
     partitions: BTreeSet<usize>,
 }
 
-/// What the hashes of some records tell.
+/// The result of hashing the keys of some records: which may be in several partitions.
 #[derive(Default)]
 pub(super) struct KeyHashScan {
     /// The displaced records under each of [`PARTITIONERS`].
@@ -80,9 +82,9 @@ pub(super) struct KeyHashScan {
     pub(super) has_keyless: bool,
     /// A bit for the hash of each key that may be in several partitions. Empty if there is none.
     suspects: Vec<u64>,
-    /// The earliest timestamp of their displaced records.
+    /// The earliest timestamp of the records that made a key suspect.
     pub(super) since_ms: Option<i64>,
-    /// By source table.
+    /// The truncations that were found, by source table.
     truncated: BTreeMap<Box<[u8]>, Truncated>,
 }
 
@@ -158,7 +160,8 @@ pub(super) struct Scanner<'a, 'b> {
 }
 
 impl Scanner<'_, '_> {
-    /// `count` is the number of partitions that the records' producers should have known.
+    /// Hashes the keys in `ranges`. `count` is the number of partitions that the records' producers
+    /// should have known.
     pub(super) async fn key_scan(
         &mut self,
         ranges: &[Range<Offset>],
@@ -205,7 +208,7 @@ impl Scanner<'_, '_> {
         Ok(Some(moves))
     }
 
-    /// Has each table's events wait for an earlier truncation that their partition lacks.
+    /// Makes each table's events wait for an earlier truncation that their partition lacks.
     pub(super) async fn follow_truncations(
         &mut self,
         ranges: &[Range<Offset>],
@@ -272,7 +275,7 @@ impl Scanner<'_, '_> {
         ReadAhead::open(self.attempt.cluster, self.topic, ranges).await
     }
 
-    /// `None` at the end, and after a shutdown.
+    /// Returns the next batch, or `None` at the end or after a shutdown.
     async fn next(&mut self, ahead: &mut ReadAhead) -> Result<Option<VecDeque<Record>>, Error> {
         ahead.next(Some((self.attempt, self.reader))).await
     }

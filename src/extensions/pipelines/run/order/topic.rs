@@ -1,4 +1,4 @@
-//! Opens one window of a topic after the other.
+//! Divides one topic into windows of offsets, within which each key's records can be put in order.
 
 use super::super::forks::unless_transient;
 use super::super::growths::{Era, Extent, Growths};
@@ -20,11 +20,11 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Windows are scanned for so long after an addition of partitions, or a displaced record. It is twice
+/// How long windows are scanned after an addition of partitions, or a displaced record. It is twice
 /// the time after which Kafka's producers refresh their metadata.
 const VIGILANCE: Duration = Duration::from_secs(600);
 
-/// So many offsets at the front of each partition are hashed before a window opens without a scan.
+/// How many offsets at the front of each partition are hashed before a window opens without a scan.
 const PROBE_OFFSETS: i64 = 1_000;
 
 /// The shortest time between two looks at the logs, or at the offsets of other instances.
@@ -41,7 +41,7 @@ struct Window {
     ends: Vec<Offset>,
     /// The partition count of its era.
     count: usize,
-    /// `None` unless it was scanned.
+    /// The moved keys that the window's scan has found. It is `None` if there was no scan.
     moves: Option<Moves>,
     gate_wait: Duration,
 }
@@ -50,7 +50,8 @@ struct Window {
 struct Draft {
     era: Era,
     ends: Vec<Offset>,
-    /// Taken after `ends`, so that they include whatever was written before a record of the window.
+    /// Where the scan ends. These offsets are read after `ends`, so that they include whatever was
+    /// written before a record of the window.
     scan_ends: Vec<Offset>,
 }
 
@@ -58,7 +59,8 @@ pub(super) struct TopicOrder {
     policy: MovedKeys,
     growths: Growths,
     partitioner: Partitioner,
-    /// Of all instances. `None` where one has yet to store its offset.
+    /// The position in each partition, including those of other instances. It is `None` where an
+    /// instance has yet to store its offset.
     positions: Vec<Option<Offset>>,
     window: Option<Window>,
     draft: Option<Draft>,
@@ -183,7 +185,7 @@ impl TopicOrder {
         self.window.as_ref()?.moves.as_ref()
     }
 
-    /// `None` if the sink has to wait.
+    /// Opens the next window. Returns `None` if the sink has to wait.
     async fn next_window(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
@@ -237,7 +239,8 @@ impl TopicOrder {
         Ok(starts.into_iter().zip(ends).zip(self.known()).map(extent).collect())
     }
 
-    /// Asks each leader once, so that one which cannot respond holds up no other partition.
+    /// Lists an offset of each partition. It asks each leader once, so that one which cannot
+    /// respond holds up no other partition.
     async fn look(
         &self,
         scanner: &Scanner<'_, '_>,
@@ -261,8 +264,8 @@ impl TopicOrder {
         Ok(offsets)
     }
 
-    /// Whether the first unread records are all at home. Moved keys show there, since a partition's
-    /// older records come first.
+    /// Whether the first unread records are all in the partitions that their keys hash to. Moved
+    /// keys show there, since a partition's older records come first.
     async fn probe(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
@@ -284,7 +287,8 @@ impl TopicOrder {
         Ok(fits && !may_have_moved && !key_scan.has_partial_truncation(&ranges))
     }
 
-    /// `None` if this instance has nothing to read, or if a partition cannot be scanned now.
+    /// Fixes the ends of the next window. Returns `None` if this instance has nothing to read, or
+    /// if a partition cannot be scanned now.
     async fn draft(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
