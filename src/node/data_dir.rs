@@ -45,45 +45,44 @@ const DIR_LOCK_MS_MAX: u64 = 2_000;
 /// Kafka's name for the identity file.
 const META_PROPERTIES: &str = "meta.properties";
 const LOCK: &str = "lock";
-/// How long a start waits for the lock: the system takes a moment to clear away a process that was
-/// killed just now.
+/// A start waits for the lock because the system takes a moment to clean up a killed process.
 const LOCK_WAIT: Duration = Duration::from_millis(DIR_LOCK_MS_MAX);
 const INITIALISING: &str = "initialising";
 const JOINING: &str = "joining";
-/// What a kill in the middle of writing that leaves behind.
+/// The temporary file that remains if the process is killed while it writes `joining`.
 const JOINING_HALF: &str = "joining.tmp";
 const METADATA: &str = "metadata";
-/// What a new node may find in its directory: its own lock and half-written mark, and what `mkfs`
-/// leaves.
+/// The entries that a new node's directory may have: its own lock, a half-written `joining`, and
+/// what `mkfs` leaves.
 const HARMLESS: [&str; 3] = [LOCK, JOINING_HALF, "lost+found"];
 
 /// A data directory that this process holds.
 #[derive(Debug)]
 pub(super) struct DataDir {
     root: PathBuf,
-    /// Unknown only while the node asks to be admitted.
+    /// The node's ids. `None` only until a joining node is admitted.
     identity: Option<MetaProperties>,
     /// Whether the metadata group is still to be formed.
     initialising: bool,
-    /// Whether the node is still to be taken into its cluster.
+    /// Set until the node has finished joining its cluster.
     joining: Option<Joining>,
     disk: Arc<dyn Disk>,
     version: VersionGate,
     _lock: FileLock,
 }
 
-/// A join that has not come to its end.
+/// An unfinished join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Joining {
-    /// What the cluster knows this directory by: whoever asks again with it gets the same node id.
+    /// The id by which the cluster knows this directory. A repeated request gets the same node id.
     pub(super) directory_id: DirectoryId,
-    /// Whom to ask.
+    /// The nodes to ask for admission.
     pub(super) seeds: Vec<HostPort>,
 }
 
 impl DataDir {
-    /// Takes hold of the directory that `config` names, and makes a new node's identity in it or
-    /// reads the one that is there.
+    /// Locks the directory that `config` names, and creates a new node's identity or reads the
+    /// stored one.
     pub(super) fn take(config: &NodeConfig, disk: Arc<dyn Disk>) -> Result<Self, Error> {
         let root = config.data_dir.clone();
         let unusable = |error: io::Error| Error::DirNotUsable { dir: root.clone(), error };
@@ -117,7 +116,7 @@ impl DataDir {
         let initialising = disk.exists(&root.join(INITIALISING)).map_err(unusable)?;
         let stored = MetaProperties::read_versioned(&disk, &root);
         let stored = stored.map_err(|error| bad_identity(&root, &error))?;
-        // A new directory starts at the oldest version that runs.
+        // A new directory starts at the oldest supported version.
         let version = stored.map(|(_, version)| VersionGate::new(version)).unwrap_or_default();
         let dir = Self {
             root: root.clone(),
@@ -139,8 +138,8 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Makes the directories that others rely on, and their names durable: also those that an
-    /// earlier process made and was killed before it synced them.
+    /// Creates `logs`, and syncs it, the data directory and its parent. This runs at each start,
+    /// because an earlier process may have been killed before it synced them.
     fn make_lasting(&self) -> io::Result<()> {
         let logs = self.logs_dir();
         self.disk.create_dir_all(&logs)?;
@@ -149,7 +148,7 @@ impl DataDir {
         // A relative path of one part lies in the working directory.
         let parent = self.root.parent().filter(|parent| !parent.as_os_str().is_empty());
         match self.disk.sync_dir(parent.unwrap_or(Path::new("."))) {
-            // A directory that others own: whoever made ours in it has to care for its name.
+            // The parent belongs to another user, so whoever created our directory has to sync it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             other => other,
         }
@@ -166,7 +165,8 @@ impl DataDir {
             disk.rename(&root.join(JOINING), &root.join(INITIALISING)).map_err(unusable)?;
         }
         if disk.exists(&root.join(INITIALISING)).map_err(unusable)? {
-            // An init that did not come to its end: that node never served, and held nothing.
+            // An earlier `node init` was interrupted. That node never served, so its metadata can
+            // go.
             let metadata = root.join(METADATA);
             if disk.exists(&metadata).map_err(unusable)? {
                 disk.remove_dir_all(&metadata).map_err(unusable)?;
@@ -179,7 +179,7 @@ impl DataDir {
             cluster_id: ClusterId(rng::id_bytes()),
             directory_id: DirectoryId(rng::id_bytes()),
         };
-        // The mark comes first: an init that is interrupted from here on can be done again.
+        // The `initialising` file comes first, so that an interrupted init can be repeated.
         write_small(disk, &root.join(INITIALISING), b"").map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
         write_small(disk, &root.join(KEPT_SETTINGS_FILE), config.kept_settings().as_bytes())
@@ -206,7 +206,7 @@ impl DataDir {
         }
     }
 
-    /// Begins a join, or takes up one that was interrupted: as far as that one came, its ids stay.
+    /// Begins a join, or resumes an interrupted one with the ids that it already has.
     fn begin_join(
         config: &NodeConfig,
         disk: &Arc<dyn Disk>,
@@ -254,7 +254,7 @@ impl DataDir {
         }
     }
 
-    /// Whose directory it is.
+    /// The ids of the node, its cluster and this directory.
     ///
     /// # Panics
     /// Before a joining node was admitted.
@@ -267,13 +267,13 @@ impl DataDir {
         self.identity.is_some()
     }
 
-    /// The join that is to be brought to its end, if there is one.
+    /// The unfinished join, if there is one.
     pub(super) fn joining(&self) -> Option<&Joining> {
         self.joining.as_ref()
     }
 
-    /// Writes down, durably, what the cluster admitted this directory as. From now on the node is
-    /// that one, or nobody.
+    /// Durably stores the ids that the cluster assigned. The directory keeps this node id from now
+    /// on.
     pub(super) fn admitted(&mut self, node_id: NodeId, cluster_id: ClusterId) -> Result<(), Error> {
         let joining = self.joining.as_ref().expect("invariant: only a joining node is admitted");
         let identity = MetaProperties { node_id, cluster_id, directory_id: joining.directory_id };
@@ -351,7 +351,7 @@ pub(super) fn state_dir(root: &Path) -> PathBuf {
     root.join(METADATA).join("state")
 }
 
-/// Whether a directory holds a whole node: one that `node init` or `node join` brought to its end.
+/// Whether a directory holds a node whose `node init` or `node join` has completed.
 pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
     let there = |name: &str| {
         RealDisk
@@ -406,7 +406,7 @@ fn read_identity(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<MetaPropert
     MetaProperties::read(disk, root).map_err(|error| bad_identity(root, &error))
 }
 
-/// Reads what a join that did not come to its end left behind.
+/// Reads the `joining` file of an unfinished join.
 fn read_joining(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<Joining>, Error> {
     let path = root.join(JOINING);
     let bytes = read_small(&**disk, &path)

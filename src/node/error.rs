@@ -134,13 +134,13 @@ pub enum Error {
     /// Settings that do not fit together.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// Nobody among the seeds let the node in.
+    /// No seed admitted the node in time.
     #[error(
         "no node admitted this one within {waited_s} s ({tried}); seeds are the rpc addresses of \
          running nodes, port 9192 by default: the `ready` line of each names it"
     )]
     NoSeedResponds {
-        /// Each seed with what came of it.
+        /// Each seed, with the result of asking it.
         tried: String,
         /// How long it was tried.
         waited_s: u64,
@@ -151,7 +151,7 @@ pub enum Error {
     /// The seed's release and this one have no protocol in common.
     #[error("{cause}; {advice}")]
     OtherProtocol {
-        /// Who speaks what.
+        /// The protocol versions of both sides.
         cause: String,
         /// Which of the two to upgrade.
         advice: &'static str,
@@ -191,7 +191,7 @@ pub enum Error {
     NotAdmitted {
         /// Who said it.
         seed: String,
-        /// Its reason, with the way out.
+        /// The reason for the refusal, with its remedy.
         reason: String,
     },
     /// The directory belongs to another cluster than its seeds.
@@ -206,7 +206,7 @@ pub enum Error {
         seed: String,
         /// The directory's cluster.
         ours: ClusterId,
-        /// The seed's.
+        /// The seed's cluster.
         theirs: ClusterId,
     },
     /// No controller was found.
@@ -215,7 +215,7 @@ pub enum Error {
          start them, and check that their rpc addresses can be reached from here"
     )]
     NoController {
-        /// Whom it tried, and what came of it.
+        /// The nodes that were asked, with the results.
         tried: String,
         /// How long it waited.
         waited_s: u64,
@@ -250,8 +250,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// The exit code for the command: 2 for what another start would not change (used wrongly, or
-    /// refused by the cluster for good), 1 for what failed.
+    /// The command's exit code: 2 if a restart cannot help (misuse, or a permanent refusal by the
+    /// cluster), and 1 for other failures.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {

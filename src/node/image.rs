@@ -43,7 +43,8 @@ impl Plan {
     }
 
     fn with_settings(flags: &NodeFlags) -> Result<(Self, Resolved), config::Error> {
-        // A pipe can be read only once, and the start needs it.
+        // A config that is a pipe is skipped, because it can be read only once and the start needs
+        // it.
         let config = flags.config.clone().filter(|path| path.is_file());
         let flags = NodeFlags { config, ..flags.clone() };
         let choice = match &flags.data_dir {

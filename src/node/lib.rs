@@ -58,7 +58,7 @@ pub fn load_config(mode: StartMode, flags: &NodeFlags) -> Result<NodeConfig, con
     load_within(settings::variables(), mode, flags)
 }
 
-/// Looks at broker settings, each as `KEY=VALUE`, for nodes that are to be started elsewhere.
+/// Validates broker settings, each as `KEY=VALUE`, for nodes that will be started elsewhere.
 ///
 /// # Errors
 /// As [`load_config`].

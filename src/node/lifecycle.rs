@@ -1,4 +1,4 @@
-//! A node that runs, and how it ends.
+//! The handle of a running node, and the order in which it stops.
 
 pub(crate) mod founding;
 pub(crate) mod start;
@@ -31,7 +31,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long it keeps voting at least, for the uploads of nodes that stop with it.
+/// The shortest time for which a stopping node keeps voting, so that nodes that stop with it can
+/// commit their uploads.
 const FLUSH_LINGER_MS: u64 = 2_000;
 
 /// How long threads that wait for a disk may hold up the end of the process.
@@ -72,8 +73,7 @@ impl fmt::Debug for RunningNode {
     }
 }
 
-/// SIGTERM and SIGINT, once someone listens: from then on they do not end the process by
-/// themselves.
+/// The handlers of SIGTERM and SIGINT. Once they exist, these signals no longer end the process.
 #[derive(Debug)]
 pub struct Signals {
     terminate: Signal,
@@ -81,7 +81,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Must be called within a runtime.
+    /// Installs the handlers. It must be called within a runtime.
     pub(super) fn listen() -> Result<Self, Error> {
         let refused = |error| Error::System { what: "signal handlers", error };
         let terminate = signal(SignalKind::terminate()).map_err(refused)?;
@@ -208,8 +208,8 @@ impl RunningNode {
         }
     }
 
-    /// Lets the node go as a kill would: nothing is handed over, flushed or waited for. For nodes
-    /// whose data goes with them.
+    /// Ends the node as a kill would: nothing is handed over, flushed or waited for. This is for
+    /// nodes whose data is discarded.
     pub fn abandon(self) {
         let Self { control, data, dir, .. } = self;
         data.shutdown_background();
@@ -226,7 +226,8 @@ impl RunningNode {
         let has_served = parts.services.vitals.is_serving();
         let can_hand_over = has_served && !parts.services.quorum.is_without_quorum();
         parts.services.vitals.enter(Phase::Stopping);
-        // A removed node leads nothing, and would go on serving stale metadata.
+        // A removed node skips the handover: it leads nothing, and would serve stale metadata
+        // meanwhile.
         let is_member = parts.broker.status().borrow().gone.is_none();
         let is_saving = can_hand_over && is_member;
         let leaving = leave(&parts, has_served && is_member, is_saving);
@@ -243,7 +244,8 @@ impl RunningNode {
             if let Some(flush_deadline) = flush_deadline
                 && parts.metadata.image().state().broker_count() == 1
             {
-                // No other leader uploads what has arrived since.
+                // A single node flushes again, because no other leader uploads what has arrived
+                // since.
                 let _ = tokio::time::timeout_at(
                     flush_deadline,
                     purlin_catalog::flush(&parts.services.catalog),
@@ -390,7 +392,7 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
         let name = partition.topic_partition().clone();
         let before = partition.checkpoints().checkpoint();
         let result = partition.close();
-        // Inserts and pushes leave both whole, whoever panics elsewhere.
+        // A panic in another thread cannot leave the map or the list half changed.
         let mut guard = closed.lock();
         match result {
             Ok(Some(checkpoint)) => {
@@ -399,7 +401,8 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
             Ok(None) => {}
             Err(error) => {
                 guard.1.push(format!("{name}: {error}"));
-                // What was true before holds: it says no more than was durable.
+                // The checkpoint from before the failure stays valid, because it covers only
+                // durable records.
                 if let Some(before) = before {
                     guard.0.insert(name, before);
                 }
@@ -414,7 +417,7 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
         trouble.push(error.to_string());
     }
     if reconciler.failed_count() > 0 {
-        // The mark would say that their logs are whole, too.
+        // The clean-shutdown mark would claim that their logs are intact too.
         trouble.push(format!("{} partitions could not be opened", reconciler.failed_count()));
     }
     trouble

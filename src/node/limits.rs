@@ -16,5 +16,5 @@ pub const STOP_MS_MAX: u64 = 30_000;
 /// How long `node init` waits for its seeds to say that they have a cluster already.
 pub const FOUNDING_RESPONSE_MS_MAX: u64 = 3_000;
 
-/// Committed offsets of a node that are looked at for that.
+/// The most committed offsets for which a node measures group lag.
 pub const GROUP_LAG_OFFSETS_MAX: usize = 100_000;

@@ -51,7 +51,8 @@ pub struct Plan {
     /// The other nodes that stay members.
     pub survivors: Vec<NodeId>,
     pub removed: Vec<NodeId>,
-    /// Always true, for scripts that read it: replication factors return as nodes join.
+    /// Always true, because replication factors are restored as nodes join. Scripts read this
+    /// field.
     restores_replication: bool,
     /// This node's replicas with corrupt or missing records.
     pub corrupt: Vec<String>,
@@ -117,8 +118,9 @@ impl Stopped {
         }
     }
 
-    /// Plans a new generation with this node, those in `keep`, and those that are running.
-    /// With `verify`, every local log is read, and announced to it.
+    /// Plans a new generation with this node, those in `keep`, and those that are running. With
+    /// `verify`, every local log is checked for corruption, and `verify` is called with its name
+    /// first.
     pub async fn plan(
         &self,
         found: &Survivor,
@@ -131,7 +133,8 @@ impl Stopped {
         let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect_tree();
         survivors.insert(own);
         let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
-        // A sole voter cannot otherwise give up a lost node that held the only replica of something.
+        // A sole voter may recover although it is a quorum. It has no other way to give up a lost
+        // node that held a partition's only replica.
         let sole_voter_drops = found.voters() == Tree::of([own]) && survivors != members;
         if found.is_quorum(votes) && !sole_voter_drops {
             let voters: BTreeSet<NodeId> =

@@ -89,7 +89,8 @@ pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> 
     let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
     let mut resolved = reviewed(merged, is_secure);
     let unusable = remote::unusable(&resolved);
-    // A service may have variables that this process lacks. The chart's check has those of its nodes.
+    // This is an error only in a pod, where the chart's check has the nodes' own variables.
+    // Elsewhere the service may have variables that this process lacks.
     match std::env::var_os(config::POD_VARIABLE) {
         Some(_) => {
             resolved.problems.errors.extend(unusable.or_else(|| shared_port(&resolved.config)))
@@ -148,8 +149,8 @@ fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
 /// How a command wants its node to start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Launch {
-    /// A directory that holds a node is started whatever the mode says, unless it was to join and has
-    /// created a cluster of its own.
+    /// Whether a directory that holds a node is started whatever the mode says, unless it was to
+    /// join and has created a cluster of its own.
     pub or_start: bool,
     /// The image's defaults apply.
     pub is_image: bool,
@@ -214,7 +215,7 @@ fn listen_for_hangups() -> Result<Signal, Error> {
     signal(SignalKind::hangup()).map_err(refused)
 }
 
-/// A full disk must not stop a node, so a failure is only logged.
+/// Saves the settings. A failure is only logged, because a full disk must not stop a node.
 fn save(data_dir: &Path, text: Option<String>) {
     let path = data_dir.join(KEPT_SETTINGS_FILE);
     if let Some(text) = text

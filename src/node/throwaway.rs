@@ -1,4 +1,4 @@
-//! What a node of `purlin dev` is started with, beside its settings.
+//! Starts a node of `purlin dev`, which takes options beyond its settings.
 
 pub use super::lifecycle::start::Options;
 pub use super::network::ports::Ports;

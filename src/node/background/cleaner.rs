@@ -1,8 +1,7 @@
 //! The background cleaner: compacts logs one after another, the dirtiest first.
 //!
-//! One round at a time for the whole node, so that its memory is that of one log's keys. It reads and
-//! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
-//! each turn.
+//! The node runs one round at a time, so it needs memory for only one log's keys. The cleaner keeps
+//! to the configured I/O rate, and reads its settings again for each round.
 
 use crate::replicas::audit::Auditor;
 use crate::vitals::Vitals;
@@ -24,19 +23,19 @@ use std::time::{Duration, Instant};
 
 /// Milliseconds that the cleaner waits for an audit, which runs at full speed meanwhile.
 pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
-/// The same once `max.compaction.lag.ms` has passed.
+/// The cleaner's wait for an audit once `max.compaction.lag.ms` has passed.
 const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
 
 /// How long the cleaner sleeps at most before it looks whether the node stops.
 const NAP_MAX: Duration = Duration::from_millis(20);
 
-/// The longest wait that a rate may ask for at one time.
+/// The longest single wait that the rate limit can cause.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Time between two looks at a log that waits for a flush or an audit, and at the free space.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What the cleaner may do, by Kafka's names.
+/// The cleaner's settings, each with its name in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Settings {
     /// `log.cleaner.enable`
@@ -92,7 +91,7 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
             return;
         }
         let usable = conditions.usable_bytes();
-        // A burst does not wait for the back-off.
+        // The back-off is skipped if the usable disk space has halved since the last scan.
         if last_scan.elapsed() >= backoff || usable < usable_before / 2 {
             history::advance_horizons(&reconciler.table, metadata, &mut shutdown).await;
             (unfinished, last_scan, usable_before) =
@@ -108,8 +107,8 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     }
 }
 
-/// Gives each of these logs one round if it is due, so that a busy one starves no other. Returns
-/// those to look at again soon.
+/// Compacts each log that is due once, so that a busy log cannot starve the others. Returns the
+/// partitions to check again soon.
 fn take_turn(
     cleaner: &Cleaner,
     partitions: Vec<Arc<Partition>>,
@@ -157,13 +156,13 @@ fn take_turn(
         unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
     if compacted_any {
-        // So that the next start goes on from here.
+        // The checkpoint lets the next start continue from the compacted offsets.
         reconciler.write_checkpoints();
     }
     unfinished
 }
 
-/// One round. Returns whether it was done.
+/// Runs one round of compaction on a partition, and returns whether it completed.
 fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> bool {
     let reconciler = &cleaner.reconciler;
     let metadata = &cleaner.metadata;
@@ -173,7 +172,7 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
     let mut throttle = Throttle::new(settings.bytes_per_second);
     let mut pace = |bytes: u64| {
         counts.cleaner_bytes.add(bytes);
-        // A large log takes long, and whoever changes the settings meanwhile means this one too.
+        // Compacting a large log takes long, so changed settings apply to the running round too.
         let settings = Settings::look_up(reconciler, metadata);
         throttle.set(settings.bytes_per_second);
         settings.enabled && throttle.pass(bytes, stopping)
@@ -234,7 +233,8 @@ impl Throttle {
         self.0.set_rate(bytes_per_second.max(1.0), Instant::now());
     }
 
-    /// Waits until more bytes may follow these. False when the node stops.
+    /// Charges `bytes`, and sleeps until the rate allows more. Returns false if the node is
+    /// stopping.
     pub(crate) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
         self.0.spend(bytes as f64, Instant::now());
         self.0.forgive_beyond(WAIT_MAX);

@@ -95,7 +95,7 @@ pub(crate) fn retain<P>(
     for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
         let topic_id = partition.topic_id();
         let index = partition.topic_partition().partition;
-        // Its retention spans both tiers, and waits for uploads.
+        // A tiered topic is skipped, because its retention spans both tiers and waits for uploads.
         let Some(topic) = image.topic_by_id(topic_id).filter(|topic| !image.is_tiered(topic))
         else {
             continue;
@@ -150,7 +150,7 @@ fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>
     }
 }
 
-/// The horizons that this node's leaders want.
+/// The tombstone and marker horizons that the partitions led by this node propose.
 pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
     let wanted = |partition: Arc<Partition>| {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;

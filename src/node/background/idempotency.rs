@@ -81,7 +81,8 @@ fn sweep(node: &Handles, logs: &Shared, keys: &State) {
     let total = counts.iter().sum::<usize>();
     usage.bytes = total * Keys::BYTES_EACH + logs.key_index().bytes();
     let budget = node.config.memory_budget();
-    // Keys are producers, and may use what Kafka's producers leave of their pool.
+    // Idempotency keys are stored as producer state, so they may use the rest of the producers'
+    // pool.
     let spare = budget.share(Pool::PRODUCERS).saturating_sub(producer_bytes(&node.table));
     let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
     // The index takes less for each key if requests write to many partitions.

@@ -1,4 +1,5 @@
-//! What a node does by the clock: checkpoints, ISR upkeep, second attempts.
+//! A node's periodic maintenance: checkpoints, ISR checks, and retries of partitions that did not
+//! open.
 
 mod integrity;
 
@@ -18,16 +19,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Time between two looks for partitions that did not open, and at most between two looks for
-/// followers that fell behind.
+/// Time between two retries of partitions that did not open, and the longest time between two
+/// checks for lagging followers.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Looks for followers that fell behind, in the time that they may be behind for.
+/// How many checks for lagging followers are made within `replica.lag.time.max.ms`.
 const LOOKS_PER_LAG_MAX: u64 = 4;
 
-/// How soon a moved log start is checkpointed. Others that move meanwhile are written along.
+/// The delay before a moved log start is checkpointed, so that one write covers several moves.
 const CHECKPOINT_SOON: Duration = Duration::from_millis(500);
 
-/// Time between two looks at how much was written.
+/// Time between two checks of how many bytes were flushed.
 const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What partitions tell the node.
@@ -35,14 +36,15 @@ const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct NodeNotices {
     checkpoint_soon: Notify,
     pub(crate) controller_requests: Arc<ControllerRequests>,
-    /// Who writes the checkpoints; set once the node has them.
+    /// Writes the checkpoints. It is set by `connect`.
     reconciler: OnceLock<Weak<Reconciler>>,
-    /// Who copies from leaders; set once the node is registered.
+    /// The replica fetchers. They are set by `connect`.
     fetchers: OnceLock<Arc<Manager>>,
 }
 
 impl NodeNotices {
-    /// Takes the parts that themselves need the notices. Done once, before any partition opens.
+    /// Sets the reconciler and the fetchers, which are created after the notices because they need
+    /// them. It must be called once, before any partition opens.
     pub(crate) fn connect(&self, reconciler: &Arc<Reconciler>, fetchers: Arc<Manager>) {
         let first = self.reconciler.set(Arc::downgrade(reconciler)).is_ok()
             && self.fetchers.set(fetchers).is_ok();
@@ -116,7 +118,7 @@ pub(crate) async fn checkpoint(
         }
         let reconciler = Arc::clone(&reconciler);
         spawn::blocking("checkpoint", move || {
-            // Topics with write.caching flush through this alone.
+            // This is the only periodic flush of topics with `write.caching`.
             if is_due {
                 reconciler.table.active().iter().for_each(|partition| partition.request_flush());
             }
@@ -150,7 +152,8 @@ pub(crate) async fn keep_up(
     );
 }
 
-/// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
+/// Periodically removes lagging followers from ISRs and retries partitions that did not open, until
+/// the shutdown.
 async fn tick(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,

@@ -51,7 +51,7 @@ impl LocalNode for Local {
     }
 }
 
-/// Runs until the shutdown.
+/// Reports disk usage and removes moved replicas, until the shutdown.
 pub(crate) async fn run(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,

@@ -33,7 +33,7 @@ pub(crate) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Option<String
     Ok(disk.exists(&path)?.then(evidence))
 }
 
-/// Makes the files say what `record` does. `evidence` is the reason for a bar.
+/// Stores `record` in the two files. `evidence` is the reason for a bar.
 pub(crate) fn save(
     disk: &dyn Disk,
     root: &Path,

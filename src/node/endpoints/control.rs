@@ -1,4 +1,4 @@
-//! What this node answers to other nodes.
+//! Dispatches the RPC calls of other nodes to this node's services.
 
 use crate::membership::clock::CheckedClock;
 use crate::network::links;

@@ -19,7 +19,8 @@ struct AsCaller {
 }
 
 impl AsCaller {
-    /// The node that the caller's listener shows at `address`. A dead one may have had it before.
+    /// The node that advertises `address` on the caller's listener. Live nodes are preferred,
+    /// because a dead one may have had the same address.
     fn node_at(&self, address: &Address) -> Option<NodeId> {
         if address.port == 0 {
             return Delegated::node_of(&address.host);

@@ -41,7 +41,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// How long health reports that a client found the port full.
 const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 
-/// A node's part in HTTP. Until its port is opened or another node calls, it is only these fields.
+/// A node's HTTP service. Its port is only started when a listener opens or another node forwards a
+/// request.
 pub(crate) struct Gateway {
     node: Arc<Node>,
     port: OnceLock<Arc<Port>>,
@@ -96,7 +97,8 @@ impl Gateway {
         self.address.get().copied()
     }
 
-    /// The admin port opens before the node has services, and uses this from then on.
+    /// The memory budget for the admin port's responses. That port opens before the node has
+    /// services, and uses this budget once they exist.
     pub(crate) fn admin_responses(&self) -> &Responses {
         &self.admin_responses
     }

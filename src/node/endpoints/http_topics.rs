@@ -1,4 +1,4 @@
-//! The topics' rules and the decoding turns, as writes over HTTP need them.
+//! Gives writes over HTTP the topics' rules, schema validation, and turns in the decoding pool.
 
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
@@ -27,7 +27,7 @@ pub(crate) struct LocalTopics {
 /// The topics that were written to since the metadata or the settings last changed.
 #[derive(Default)]
 struct Resolved {
-    /// The applied metadata entries, and the reloads of settings.
+    /// The counts of applied metadata entries and of settings reloads for which `rules` is valid.
     basis: (u64, u64),
     rules: HashMap<Arc<str>, Arc<TopicRules>>,
 }
@@ -113,7 +113,8 @@ impl Topics for LocalTopics {
     ) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
             let image = self.node.metadata.image();
-            // Whatever is missing here, the leader decides.
+            // If the topic, its rules or the registry is unknown here, validation is left to the
+            // leader.
             if let Some(topic) = image.topic_by_name(topic)
                 && let Some(rules) = Validation::of(image.state(), &topic.name)
                 && let Some(registry) = self.registry.get()

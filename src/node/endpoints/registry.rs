@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) registry: Arc<Registry>,
-    /// Of its HTTP port.
+    /// The address of the registry's HTTP port, if it has one.
     pub(crate) address: Option<SocketAddr>,
 }
 

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 /// The image's own volume.
 pub(super) const DATA_DIR: &str = "/var/lib/purlin";
 
-/// Directories of other images that count only if a volume is mounted exactly there. Inner ones come first.
+/// Data directories of other images, which count only if a volume is mounted exactly there. Inner
+/// ones come first.
 const MOUNT_POINTS: [&str; 7] = [
     "/bitnami/kafka/data",
     "/kafka/data",
@@ -53,7 +54,7 @@ pub(super) struct Choice {
 }
 
 impl Volumes {
-    /// `named` are the data directories in Kafka's settings.
+    /// Finds the mounted volumes. `named` are the data directories in Kafka's settings.
     pub(super) fn find(named: Vec<PathBuf>) -> Self {
         let mounts = Mounts::read();
         let all = mounts.lasting_points();
@@ -65,7 +66,7 @@ impl Volumes {
         Self { is_own_lasting: mounts.is_lasting(&own), own, kafka, all }
     }
 
-    /// A node that exists stays where it is, wherever a new one would go.
+    /// Chooses the data directory. An existing node keeps its directory.
     ///
     /// # Errors
     /// Why a new node's data would be lost with the container, and what to do.
@@ -133,7 +134,7 @@ fn is_empty(dir: &Path) -> bool {
 
 /// Why a new node cannot keep its data on a volume that was mounted for Kafka, and a cure.
 fn obstacle(volume: &Path) -> Option<String> {
-    // A new volume gets the image's empty `data`, which is there for volumes further in.
+    // A new volume is filled with the image's empty `data`, which is a mount point itself.
     let is_harmless =
         |name: &str| HARMLESS.contains(&name) || (name == "data" && is_empty(&volume.join(name)));
     if !RealDisk.list(volume).unwrap_or_default().iter().all(|entry| is_harmless(&entry.name)) {

@@ -1,4 +1,4 @@
-//! Before a cluster is founded: making sure that there is none already.
+//! Checks that no cluster exists at the seeds before this node founds one.
 //!
 //! A first machine that lost its disk and is started as at its first start would found a second
 //! cluster at an address that clients know, while the other nodes belong to the first one. So a node
@@ -27,7 +27,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 const STAGE: &str =
     "starting: waiting for a majority of the seeds to say that they have no cluster";
 
-/// What a founder shows to the outside while it waits.
+/// How a waiting founder serves its rpc and admin ports.
 pub(crate) struct Lobby {
     pub(crate) guard: Option<Guard>,
     pub(crate) ports: Ports,
@@ -123,8 +123,8 @@ struct Tally {
     own: IncarnationId,
     /// How many of the first seeds count.
     counted: usize,
-    /// The positions of seeds that would found a cluster too, and go first. Such a seed falls silent
-    /// while it does so, and therefore stays here until it answers otherwise.
+    /// The positions of seeds that would found a cluster too, and go first. Such a seed stops
+    /// responding while it founds one, so it stays listed until it responds again.
     competing_founders: Vec<usize>,
 }
 
@@ -133,7 +133,8 @@ impl Tally {
         Self { own, counted, competing_founders: Vec::new() }
     }
 
-    /// `responses` has one for each seed, in the same order in each round.
+    /// Whether this node may found a cluster. `responses` has one entry for each seed, in the same
+    /// order in each round.
     fn permits(&mut self, responses: &[SeedResponse]) -> bool {
         // A process counts once, also if it is this one or has several names.
         let mut without_cluster = vec![self.own];

@@ -1,4 +1,5 @@
-//! The start: directory, listeners, metadata, migration, registration, partitions, clients.
+//! Starts a node, in this order: directory, listeners, metadata, migration, registration,
+//! partitions, clients.
 
 use super::{Parts, RunningNode, Signals, founding};
 use crate::Error;
@@ -75,8 +76,9 @@ const DATA_BLOCKING_THREADS_MAX: usize = 16;
 const CONTROL_THREADS: usize = 2;
 /// Threads of the control runtime that may wait for a disk at once.
 const CONTROL_BLOCKING_THREADS_MAX: usize = 8;
-/// How long such a thread waits for more work. Periodic jobs go to the threads in turn, so with a long
-/// wait all those of a burst would stay, each with its stack and its cache of free memory.
+/// How long an idle blocking thread waits for more work. Periodic jobs go to the threads in turn,
+/// so a long wait would keep all threads of a burst alive, each with its stack and its cache of
+/// free memory.
 const BLOCKING_THREAD_IDLE_MS: u64 = 1_500;
 /// Threads that sync for all logs of the node.
 const FLUSH_THREADS: usize = 4;
@@ -95,8 +97,7 @@ pub struct Options {
 ///
 /// Must not be called from within an async task: it builds the node's own runtimes.
 ///
-/// # Errors
-/// Everything that people meet at a start, each with its cause and the next step.
+/// # Errors Any failure to start, with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
     start_with(config, Options::default())
 }
@@ -132,8 +133,8 @@ fn start_unless_signalled(
     }
 }
 
-/// "Started" means that the settings are accepted and the ports bound. Recovery and the wait for a quorum
-/// come later, so that they never time out.
+/// Tells systemd that the settings are accepted and the ports bound. Recovery and the wait for a
+/// quorum come later, so that systemd never times them out.
 fn notify_systemd() {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         purlin_base::warn!(%error, "cannot tell systemd that the node has started");
@@ -203,7 +204,7 @@ fn launch(
         DATA_BLOCKING_THREADS_MAX + kafka::decoder_threads(),
     )?;
 
-    // Listeners first: a port that is taken should be said before anything is changed.
+    // The ports are bound first, so that a taken port is reported before anything is changed.
     let listeners = data.block_on(Listeners::bind(&config, ports))?;
     let rpc = control.block_on(listen(&config.rpc, "rpc", ports))?;
     let admin = control.block_on(listen(&config.admin, "admin", ports))?;
@@ -242,14 +243,14 @@ struct Startup {
     /// `None` on a plaintext node.
     security: Option<Security>,
     tap: Option<Arc<dyn kafka::Tap>>,
-    /// What other nodes are told.
+    /// The rpc address that is advertised to other nodes.
     advertised_rpc: String,
     addresses: [SocketAddr; 3],
     config: NodeConfig,
     disk: Arc<dyn Disk>,
     disk_activity: Arc<Activity>,
     clock: Arc<dyn Clock>,
-    /// The same clock.
+    /// The same clock as `clock`, with its concrete type.
     checked_clock: Arc<CheckedClock>,
     dir: DataDir,
     started: Instant,
@@ -274,7 +275,7 @@ enum Outcome {
     Interrupted,
 }
 
-/// The node's part of the cluster, before it holds any partition.
+/// The node's metadata member and peer connections, which exist before it holds any partition.
 struct Membership {
     metadata: purlin_metadata::Handle,
     peers: Arc<PoolPeers>,
@@ -383,7 +384,7 @@ impl Startup {
             stop_background.clone(),
         );
         tasks.push(self.spawn_control("clocks", comparing));
-        // Deferred until the metadata contains this process's registration.
+        // Opening is deferred until the metadata contains this process's registration.
         reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
         let services = Services::new(
@@ -404,7 +405,8 @@ impl Startup {
         let monitoring = outage::monitor(Arc::clone(&services.quorum), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
         tasks.push({
-            // Before the node is ready, because read-only mode reads from the bucket too.
+            // Tiering starts before the node is ready, because read-only mode reads from the bucket
+            // too.
             let _inside = self.data.enter();
             spawn::spawn("tiering", Arc::clone(&services.tiering).run(stop_background.clone()))
         });
@@ -487,7 +489,7 @@ impl Startup {
         self.control.block_on(Ownership::check(&self.dir, disk, applicant, listener))
     }
 
-    /// Who this process is to other nodes.
+    /// The identity that this process presents to other nodes.
     fn own(&self) -> Own {
         let identity = self.dir.identity();
         Own {
@@ -585,10 +587,11 @@ impl Startup {
         Ok(outcome)
     }
 
-    /// The broker of this start, before it registers.
+    /// Creates the broker, which is not registered yet.
     fn broker(&self, membership: &Membership) -> Result<Arc<Broker>, Error> {
         let _inside = self.control.enter();
-        // Removed once the metadata can no longer refuse the start, and before any partition opens.
+        // The mark is removed once the metadata can no longer refuse the start, and before any
+        // partition opens.
         let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
             .map_err(|error| Error::Corrupt(error.to_string()))?;
         let registration = self.registration(clean_shutdown);
@@ -597,7 +600,7 @@ impl Startup {
         Ok(Arc::new(Broker::new(membership.metadata.clone(), peers, clock, registration)))
     }
 
-    /// What makes and holds the partitions.
+    /// Creates the reconciler, which opens and holds the partitions.
     fn reconciler(
         &self,
         core: &Arc<Core>,
@@ -621,7 +624,7 @@ impl Startup {
                 broker_epoch: broker.epoch(),
                 pool,
                 clock: Arc::clone(&self.clock),
-                // Until the reconciler applies what the metadata sets.
+                // This rate applies until the reconciler sets the one in the metadata.
                 throttled_rate: broker::FOLLOWER_REPLICATION_THROTTLED_RATE
                     .get(&Only(Some(self.config.broker.given())))
                     .max(1),
@@ -668,7 +671,7 @@ impl Startup {
         Ok((reconciler, notices))
     }
 
-    /// The coordinators among them serve once this node leads their partitions.
+    /// Creates the shared handles. The coordinators serve once this node leads their partitions.
     fn handles(&self, membership: &Membership, stop: &Shutdown) -> Handles {
         let control = self.control.handle().clone();
         let data = self.data.handle().clone();
@@ -731,7 +734,7 @@ impl Startup {
         ]
     }
 
-    /// Makes this start of the node known to the cluster, as the node that the directory says.
+    /// Registers this process with the controller, under the node id in the directory.
     async fn register(
         &self,
         metadata: &purlin_metadata::Handle,
@@ -895,7 +898,7 @@ impl Startup {
         StaticConfigs(values)
     }
 
-    /// What this start of the node is to the cluster.
+    /// The command that registers this process as a broker.
     fn registration(&self, clean_shutdown: bool) -> RegisterBroker {
         let identity = self.dir.identity();
         RegisterBroker {
@@ -936,7 +939,7 @@ impl Launched {
         ownership.registered();
         let preparing = async {
             take_up(parts, taken).await?;
-            // Before a client can create one of the topics with other settings.
+            // Declared topics are created before a client can create them with other settings.
             Box::pin(provisioner.attempt(&parts.services.handles)).await;
             Ok(Outcome::Ready)
         };
@@ -1029,7 +1032,8 @@ impl Launched {
                 spawn::spawn("catalog", purlin_catalog::maintain(Arc::clone(catalog), stop())),
             ]);
         }
-        // Another listener may advertise a port that only a host or a load balancer forwards.
+        // Only the first listener is checked, because another may advertise a port that only a host
+        // or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();
         drop(startup.spawn_control("advertised address", advertise::check(first)));
         parts.services.quorum.accepts_clients.send_replace(true);
@@ -1056,29 +1060,30 @@ impl Launched {
 async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Result<(), Error> {
     let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
     parts.broker.seeds.refuse_if_apart(&parts.broker).await?;
-    // The first image that is taken up is as new as the registration.
+    // The first reconciled image is at least as new as the registration.
     taken.wait_for(Option::is_some).await.map_err(ended)?;
-    // Else it could be elected for records that were lost here.
+    // Losses are reported first, or the node could be elected for records that it has lost.
     parts.notices.controller_requests.all_reported().await;
-    // Before it gets any records that the other nodes' defaults might delete.
+    // The defaults are published before the node gets records that other nodes' defaults might
+    // delete.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
-    // Before it stamps anything.
+    // The clock is compared before the node assigns any timestamp.
     parts.services.clock.compared().await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;
-    // The word of the controller runs ahead of what is applied here.
+    // The heartbeat response can arrive before this node has applied the entry that unfences it.
     taken.wait_for(|taken| taken.is_some_and(|one| one.alive)).await.map_err(ended)?;
     Ok(())
 }
 
-/// What was made of the newest image.
+/// The state of the newest image that the reconciler has applied.
 #[derive(Debug, Clone, Copy)]
 struct Taken {
-    /// Whether it says that this node may lead.
+    /// Whether this node is unfenced in that image.
     alive: bool,
 }
 
-/// The setting counts only for a new cluster, which an operator who changes it later must hear.
+/// Warns if the voters setting differs from the stored value. It applies only to a new cluster.
 fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
     let key = broker::METADATA_VOTERS;
     if let Some(own) = key.given(settings)
@@ -1092,7 +1097,7 @@ fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image)
     }
 }
 
-/// Follows the metadata and makes the partitions so, until the shutdown.
+/// Applies each new metadata image to the partitions, until the shutdown.
 async fn follow(
     reconciler: Arc<Reconciler>,
     broker: Arc<Broker>,
@@ -1124,8 +1129,9 @@ async fn follow(
 }
 
 /// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
-/// stops cleanly, also while it still waits for its quorum. What `purlin node init` and `purlin node start` do.
-/// Calls `launched` within the control runtime, before the node waits for its quorum.
+/// stops cleanly, also while it still waits for its quorum. This is what `purlin node init` and
+/// `purlin node start` do. Calls `launched` within the control runtime, before the node waits for
+/// its quorum.
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].

@@ -10,7 +10,8 @@ pub(crate) const CA_WARNING_S: i64 = 180 * DAY_S;
 /// The longest lifetime of a join token.
 pub const TOKEN_LIFETIME_S_MAX: i64 = 30 * DAY_S;
 
-/// How long such a connection may last without a response: idle, or with an incomplete request.
+/// How long a connection to a secure admin port may last without a response: idle, or with an
+/// incomplete request.
 pub(crate) const ADMIN_SILENCE_MS_MAX: u64 = 30_000;
 
 const _: () = assert!(CERTIFICATE_LIFETIME_S < CA_WARNING_S);

@@ -1,4 +1,5 @@
-//! This node as a broker of its cluster: its registration, its heartbeats, and its leave.
+//! This node as a broker of its cluster: its registration, its heartbeats, and its controlled
+//! shutdown.
 //!
 //! Invariant: a heartbeat says `ready` only once every partition that the metadata put here is
 //! open or noted as failed.
@@ -17,17 +18,18 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// One attempt to register: between two, what other nodes say is looked at.
+/// The timeout of one attempt to register. Refusals by other nodes are checked between attempts.
 const ATTEMPT: Duration = Duration::from_secs(3);
-/// Leaves time for a long round trip, and for the controller to confirm its own leadership.
+/// The shortest heartbeat timeout. It leaves time for a long round trip, and for the controller to
+/// confirm its own leadership.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(800);
-/// Between two attempts to register.
+/// The pause between two attempts to register.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long other nodes may refuse this one before it takes their word for it: a process that was
-/// killed a moment ago still counts as the one with this id until its connections are found dead.
+/// How long refusals by other nodes are retried before they count as final. A process that was just
+/// killed keeps its node id until its connections are found dead.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 
-/// How this node stands with the controller.
+/// This node's status according to the controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RegistrationStatus {
     /// Whether the controller said, lately, that this node may lead.
@@ -43,9 +45,9 @@ pub(crate) struct RegistrationStatus {
 pub(crate) enum Gone {
     /// The cluster has removed this node.
     Removed(String),
-    /// No later start of this directory can be taken either, for another reason.
+    /// The cluster refuses this directory permanently, although it has not removed the node.
     ForGood(String),
-    /// A later start may be taken.
+    /// The cluster refuses this process, but may accept a later start.
     ForNow(String),
 }
 
@@ -76,7 +78,7 @@ pub(crate) struct Broker {
     pub(crate) metadata: purlin_metadata::Handle,
     pub(crate) peers: Arc<PoolPeers>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// What is registered; the time is put in anew each time.
+    /// The registration command. Each attempt sets its time again.
     pub(crate) registration: RegisterBroker,
     pub(crate) seeds: SeedCheck,
     epoch: AtomicI64,
@@ -112,12 +114,12 @@ impl Broker {
         }
     }
 
-    /// The node.
+    /// This node's id.
     pub(crate) fn node_id(&self) -> NodeId {
         self.registration.node_id
     }
 
-    /// The registration that counts now.
+    /// The broker epoch of the current registration.
     pub(crate) fn epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.epoch.load(Ordering::Acquire))
     }
@@ -127,12 +129,12 @@ impl Broker {
         self.responses.load(Ordering::Relaxed)
     }
 
-    /// How this node stands with the controller.
+    /// Subscribes to this node's status according to the controller.
     pub(crate) fn status(&self) -> watch::Receiver<RegistrationStatus> {
         self.status.subscribe()
     }
 
-    /// Says that this node is out: it was removed, or replaced.
+    /// Records that this node must end. The first reason is kept.
     pub(crate) fn gone(&self, why: Gone) {
         self.status.send_if_modified(|status| {
             let first = status.gone.is_none();
@@ -216,7 +218,7 @@ impl Broker {
         Error::NoController { tried, waited_s: waited.as_secs() }
     }
 
-    /// Says from now on that this node holds what it should and can serve.
+    /// Makes heartbeats report that this node has opened its partitions and can serve.
     pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
         self.soon.notify_one();
@@ -242,7 +244,7 @@ impl Broker {
         gone.ok().and_then(|now| now.gone.clone()).unwrap_or_else(unknown).into()
     }
 
-    /// Tells the controller over and over that this node lives, until the shutdown.
+    /// Sends heartbeats to the controller, until the shutdown.
     pub(crate) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
         // A response that takes longer than some intervals is not worth waiting for.
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
@@ -277,7 +279,8 @@ impl Broker {
                         },
                     }
                 }
-                // If it holds another history, it ends as soon as the cluster knows that.
+                // If this node's metadata has diverged, it ends as soon as the cluster has been
+                // told.
                 Ok(Err(purlin_metadata::Error::Failed(reason))) => tokio::select! {
                     () = shutdown.wait() => return,
                     is_reported = self.metadata.report_divergence() => if is_reported {

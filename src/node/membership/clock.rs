@@ -1,8 +1,8 @@
 //! The node's wall clock, checked against those of the other nodes.
 //!
 //! A reading is kept as the other node's time when this node's elapsed time was zero, its *origin*.
-//! A jump of the own wall clock therefore shows at once, without another call. The others may have
-//! jumped too, as when their host has slept, so the readings are unverified until one is taken
+//! A jump of this node's wall clock therefore shows at once, without another call. The others may
+//! have jumped too, as when their host has slept, so the readings are unverified until one is taken
 //! again.
 //!
 //! Invariant: with one wrong clock, no stamp is early, and nothing expires early. A node uses the
@@ -39,19 +39,20 @@ const CLOCK_ALONE_MS: i64 = 30_000;
 
 const NO_ORIGIN: i64 = i64::MIN;
 
-/// A smaller change of the own origin cannot be told from the error of two readings.
+/// The smallest change of this node's origin that counts as a jump. A smaller one could be the
+/// error of two readings.
 const JUMP_MS_MIN: u64 = CLOCK_CALL_MS;
 
-/// The result of comparing the own clock with the others.
+/// The result of comparing this node's clock with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClockStatus {
-    /// It agrees with at least half of them, or there are none.
+    /// The clock agrees with at least half of the others, or there are no others.
     Trusted,
-    /// None has been read yet, or none since it jumped.
+    /// No other clock has been read yet, or none since this one jumped.
     Pending,
-    /// None could be read for a long time.
+    /// No other clock could be read for a long time.
     Unverified,
-    /// It disagrees with most. `ahead_ms` is the difference from their median.
+    /// The clock disagrees with most others. `ahead_ms` is the difference from their median.
     Wrong { ahead_ms: i64 },
 }
 
@@ -60,8 +61,8 @@ pub(crate) enum ClockStatus {
 pub(crate) struct CheckedClock {
     own: Arc<dyn Clock>,
     readings: Mutex<Readings>,
-    /// The lowest and the highest origin that was read, or [`NO_ORIGIN`]. While the own clock agrees
-    /// with both, appends take no lock.
+    /// The lowest and the highest origin that was read, or [`NO_ORIGIN`]. While this node's clock
+    /// agrees with both, appends take no lock.
     extremes_ms: [AtomicI64; 2],
     /// Whether the first readings are in.
     is_compared: watch::Sender<bool>,
@@ -69,15 +70,15 @@ pub(crate) struct CheckedClock {
     jumped: Notify,
 }
 
-/// Times named `at` are on the monotonic clock.
+/// The readings of the other nodes' clocks. Times named `at` are on the monotonic clock.
 #[derive(Debug, Default)]
 struct Readings {
     by_node: BTreeMap<NodeId, Reading>,
-    /// `None` until the metadata has been seen.
+    /// Whether other nodes exist and are alive. `None` until the metadata has been seen.
     others: Option<Others>,
     /// Since when there are other nodes but no readings.
     empty_at_ms: Option<i64>,
-    /// The own origin at the latest reading.
+    /// This node's origin at the latest reading.
     own_origin_ms: i64,
     /// When a jump was noticed that made the readings unverified.
     unverified_since_ms: Option<i64>,
@@ -111,7 +112,7 @@ impl Readings {
         self.by_node.values().filter(|one| agree(one.origin_ms, origin_ms)).count()
     }
 
-    /// The origin of most nodes of the cluster, not counting on this one.
+    /// The origin on which a majority of the cluster agrees without this node's vote.
     fn agreed_origin(&self) -> Option<i64> {
         self.median().filter(|median| 2 * self.agreeing_with(*median) > self.by_node.len() + 1)
     }
@@ -121,19 +122,20 @@ impl Readings {
         Some([origins().min()?, origins().max()?])
     }
 
+    /// Whether more than half of the other clocks disagree with this node's.
     fn outvote(&self, own_origin_ms: i64) -> bool {
         2 * self.agreeing_with(own_origin_ms) < self.by_node.len()
     }
 
-    /// How far the own clock has jumped since the latest reading.
+    /// How far this node's clock has jumped since the latest reading.
     fn jump_ms(&self, own_origin_ms: i64) -> Option<i64> {
         let jump_ms = own_origin_ms.saturating_sub(self.own_origin_ms);
         (jump_ms.unsigned_abs() > JUMP_MS_MIN && !Mutant::JumpOutvoted.is_active())
             .then_some(jump_ms)
     }
 
-    /// Follows the own clock, and returns whether that has newly made the readings unverified. A
-    /// jump to the others' time is a correction, and does not.
+    /// Checks this node's clock for a jump, and returns whether that has newly made the readings
+    /// unverified. A jump to the others' time is a correction, and does not.
     fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
         let is_unverified = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
         let before = self.unverified_since_ms;
@@ -197,7 +199,7 @@ impl Readings {
 }
 
 impl CheckedClock {
-    /// It is not trusted before the first call of [`Self::due`].
+    /// Wraps `own`. The clock is not trusted before the first call of [`Self::due`].
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
         Self {
             own,
@@ -238,7 +240,7 @@ impl CheckedClock {
         self.own.now().0.saturating_sub(self.own.elapsed_ms())
     }
 
-    /// The readings, once they know of any jump, and the own origin.
+    /// Locks the readings after checking for a jump, and returns them with this node's origin.
     fn followed(&self) -> (MutexGuard<'_, Readings>, i64) {
         let mut readings = self.readings.lock();
         let origin_ms = self.own_origin_ms();
@@ -314,7 +316,8 @@ impl CheckedClock {
 }
 
 impl Clock for CheckedClock {
-    /// An early stamp would look old to the next leader. A late one only keeps data longer.
+    /// The latest time that it can be. An early timestamp would look old to the next leader, while
+    /// a late one only keeps data longer.
     fn now(&self) -> TimestampMs {
         self.bounds()[1]
     }
@@ -355,7 +358,7 @@ pub(crate) async fn compare(
     mut shutdown: Shutdown,
 ) {
     let comparing = async {
-        // Until then, the metadata may lack nodes.
+        // Waits for this process's registration, because older metadata may lack nodes.
         let mut changes = broker.metadata.subscribe();
         let is_current = |image: &Image| {
             image

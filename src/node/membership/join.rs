@@ -1,4 +1,4 @@
-//! Asking a cluster to be let in.
+//! Asks the seeds to admit a new node to their cluster.
 
 use super::migration::Guest;
 use crate::Error;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
-/// Between two rounds over the seeds.
+/// The pause between two rounds of requests to the seeds.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 /// How long one seed may take over its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How a new node treats its seeds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Seeding {
-    /// It waits for them indefinitely, because its command is meant to run unattended.
+    /// Whether the node waits for its seeds indefinitely, as a command that runs unattended must.
     pub is_patient: bool,
     /// How many of the last seeds may not exist yet, so that a founder's majority leaves them out.
     pub uncounted: usize,
@@ -67,7 +67,7 @@ impl Candidate<'_> {
     }
 }
 
-/// What a joiner has to say for itself.
+/// The details that a joining node sends in its admission request.
 pub(crate) struct Joiner<'a> {
     pub(crate) incarnation: IncarnationId,
     /// Where other nodes reach this one, as `host:port`.
@@ -81,20 +81,20 @@ pub(crate) struct Joiner<'a> {
     pub(crate) guest: &'a Guest,
 }
 
-/// What came of asking one seed.
+/// The result of asking one seed for admission.
 enum JoinAttempt {
     Admitted(Admitted),
     /// Asking again, there or elsewhere, may help.
     NotNow(String),
     /// The id that it asked for belongs to another directory.
     Taken(Error),
-    /// No other answer is to be expected.
+    /// The refusal is permanent.
     Never(Error),
 }
 
-/// Asks the seeds, over and over for a while, until the cluster has let the directory in; then
-/// writes down as what. Asking again for a directory that was let in before changes nothing, but
-/// for the address that other nodes reach it at. Returns the seed that admitted it.
+/// Asks the seeds repeatedly until the cluster admits the directory or the time is up, and stores
+/// the assigned ids. For a directory that was admitted before, asking again changes only its rpc
+/// address. Returns the seed that admitted it.
 pub(crate) async fn request_admission(
     dir: &mut DataDir,
     joiner: &Joiner<'_>,
@@ -115,8 +115,9 @@ pub(crate) async fn request_admission(
         for seed in &joining.seeds {
             // This waits as long as an admission, so a seed that starts meanwhile is checked too.
             let found = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
-            // A directory that was admitted before needs the advice of the check after admission.
-            // With TLS, a seed of an older release may look unreachable, and the check still finds it.
+            // A directory that was admitted before is checked after the admission instead, which
+            // has the right advice for it. With TLS, a seed of an older release may look
+            // unreachable, so it is checked all the same.
             let is_down = matches!(found, Err(purlin_rpc::Error::Unreachable { .. }))
                 && joiner.trust.is_none();
             if known.is_none() && !is_down {
@@ -133,12 +134,12 @@ pub(crate) async fn request_admission(
                     note_delay(&mut tried, seed, &error.to_string());
                     continue;
                 }
-                // The admission fails in the same way, and has the advice.
+                // The admission request below fails in the same way, and its error has the advice.
                 (Err(_), _) => {}
             }
             match send_request(seed, joiner, &admission).await {
                 JoinAttempt::Admitted(admitted) => {
-                    // Half a join is with a cluster already; these seeds are another's.
+                    // An interrupted join belongs to one cluster, and this seed to another.
                     if known.as_ref().is_some_and(|known| known.cluster_id != admitted.cluster_id) {
                         return Err(other_cluster(dir, seed, admitted.cluster_id));
                     }

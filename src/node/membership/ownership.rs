@@ -48,7 +48,7 @@ pub(crate) struct Ownership {
     root: PathBuf,
     address: String,
     record: AddressRecord<String>,
-    /// Present at a new address.
+    /// The search for duplicates, present if the node starts at a new address.
     search: Option<Search>,
 }
 
@@ -64,7 +64,7 @@ impl Ownership {
         let address = applicant.address.clone();
         let record = AddressRecord::new(None, false);
         let mut this = Self { disk, root, address, record, search: None };
-        // Such a node has just been given its id.
+        // A node that is initialising has just been given its id, so it cannot be a copy.
         if dir.is_initialising() {
             return Ok(this);
         }
@@ -116,7 +116,8 @@ impl Ownership {
         Ok(this)
     }
 
-    /// A copy that keeps its original's settings advertises the stored address without being there.
+    /// Checks who responds at the advertised address. A copy that keeps its original's settings
+    /// advertises the stored address without being there.
     async fn check_own_address(
         &mut self,
         own: &Identity,
@@ -194,7 +195,7 @@ impl Ownership {
         self.refusal(evidence)
     }
 
-    /// A full disk must not stop a node, so a failure is only logged.
+    /// Stores the record. A failure is only logged, because a full disk must not stop a node.
     fn save(&self, evidence: &str) {
         if let Err(error) = address::save(&*self.disk, &self.root, &self.record, evidence) {
             purlin_base::error!(%error, "cannot store this node's address, or that it is barred");

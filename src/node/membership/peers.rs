@@ -1,5 +1,5 @@
-//! The connections to other nodes, as the metadata group uses them, with a memory of what went wrong
-//! on them: for people, and to find out that other nodes refuse this one.
+//! The metadata group's connections to other nodes. Their last errors are kept for messages, and to
+//! detect that other nodes refuse this one.
 
 use super::broker::Gone;
 use super::discovery;
@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
-/// The way to other nodes, over the pool's connections.
+/// Calls other nodes over the pool's connections, and records failures.
 #[derive(Debug)]
 pub(crate) struct PoolPeers {
     pool: Pool,
-    /// What came of the last call to each node that failed, until one works.
+    /// The last failure of a call to each node, until a call succeeds.
     trouble: Arc<Mutex<BTreeMap<NodeId, Trouble>>>,
     /// The first report of two live processes with one node id.
     duplicate: watch::Sender<Option<String>>,
@@ -69,7 +69,7 @@ impl PoolPeers {
         trouble.values().find_map(|one| one.superseded.clone())
     }
 
-    /// Which nodes were tried in vain, and why it failed, for people.
+    /// Describes the failed calls to each node, for an error message.
     pub(crate) fn tried(&self) -> String {
         let trouble = self.trouble.lock();
         let all: Vec<String> =
@@ -87,7 +87,7 @@ impl PoolPeers {
         let duplicate = self.duplicate.clone();
         Box::pin(async move {
             let result = call.await;
-            // Whole inserts and removes leave the map whole, whoever panics elsewhere.
+            // A panic in another thread cannot leave the map half changed.
             let mut trouble = trouble.lock();
             match &result {
                 Ok(_) => {
@@ -107,7 +107,8 @@ impl PoolPeers {
                         purlin_rpc::Error::OtherCluster { address, theirs, ours } => {
                             discovery::superseded(address, *theirs, *ours)
                         }
-                        // A secure cluster may disconnect this node before it has heard.
+                        // A secure cluster may disconnect a removed node before that node has
+                        // applied its removal.
                         purlin_rpc::Error::Removed { .. } => refused.clone(),
                         _ => None,
                     };

@@ -17,7 +17,8 @@ use std::time::Duration;
 /// Names the pod in which the directory's node last served.
 const FILE: &str = "pod";
 
-/// A replaced node is removed when two checks in a row find it so. A script that removes it comes first.
+/// A replaced node is removed once two checks in a row find it retired, so a script that removes it
+/// can act first.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -31,7 +32,7 @@ impl Pod {
         Some(Self { uid: std::env::var(POD_VARIABLE).ok()?, data_dir: data_dir.to_owned() })
     }
 
-    /// Runs while the node serves.
+    /// Records the pod, and then keeps removing the nodes that it has replaced.
     pub(crate) async fn run(self, metadata: purlin_metadata::Handle) {
         let record =
             move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());

@@ -20,15 +20,15 @@ const FILE: &str = "cluster-defaults";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The work that is left.
+/// The defaults and topics that are still to be applied.
 #[derive(Debug)]
 pub(crate) struct Provisioner {
     file: PathBuf,
-    /// `None` for a new node.
+    /// The defaults that this node declared at its previous start. `None` for a new node.
     earlier: Option<ConfigMap>,
     declared: Option<ConfigMap>,
     topics: Vec<WantedTopic>,
-    /// Why it is left, as last logged.
+    /// The last logged reason why an attempt failed.
     obstacle: String,
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Interval at which the controller raises replication factors to their targets.
 const REPLENISH_MS: u64 = 1_000;
-/// It starts no more reassignments while this many partitions are moving.
+/// No more reassignments are started while this many partitions are moving.
 const REPLENISH_MOVES_MAX: usize = 1_000;
 
 pub(crate) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {

@@ -97,7 +97,8 @@ impl SeedCheck {
     }
 }
 
-/// Removed nodes count, so this is false for a cluster that has shrunk to one node.
+/// Whether the cluster never had another node. Removed nodes count, so this is false for a cluster
+/// that has shrunk to one node.
 fn was_always_alone(broker: &Broker) -> bool {
     broker.metadata.image().state().nodes().count() == 1
 }
@@ -121,7 +122,7 @@ async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
     let within = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
     let theirs = tokio::time::timeout(within, identifying).await.ok()?.ok()?.cluster_id;
     let ours = broker.metadata.image().cluster_id();
-    // Of two generations of one cluster, `discovery` stops the earlier.
+    // A cluster of another generation is no conflict, because `discovery` stops the earlier one.
     let is_related = theirs == ours || theirs.supersedes(ours) || ours.supersedes(theirs);
     (!is_related).then_some(Conflict { seed, theirs, ours })
 }

@@ -103,8 +103,9 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
     }
 }
 
-/// Whether an orchestrator may count on this node when it takes another away. If no node is in sync, the
-/// controller passes: clients then still find the cluster, and the others' failures forbid evictions.
+/// Whether an orchestrator may rely on this node while it stops another. If no node is in sync, the
+/// controller counts: clients then still find the cluster, and the other nodes' failing probes
+/// prevent evictions.
 fn is_counted(services: &Services) -> bool {
     let image = services.metadata.image();
     let status = services.metadata.status();
@@ -119,7 +120,7 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
     let mut findings =
         services.map_or_else(|| probes.starting(), |services| health::node_findings(services));
     if let Some(services) = services.filter(|_| query.as_deref() == Some("in-sync")) {
-        // Such a node still serves reads, and the deletions that free its disk.
+        // A node with a full disk still serves reads, and the deletions that free its disk.
         findings.retain(|finding| finding.code != DISK_FULL.name);
         if is_ready(&findings) && !is_counted(services) {
             let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";

@@ -27,10 +27,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two sweeps, which age the caches and may return free pages to the system.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A node that took more CPU since the last sweep will need its free pages again.
+/// A node that used more CPU than this since the last sweep is busy, and will need its free pages.
 const QUIET_CPU_MS_MAX: u64 = 6_000;
 
-/// Even a busy node whose memory does not grow returns them this often.
+/// The longest time between two returns of free pages, even on a busy node that does not grow.
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// Producers that every partition may have.
@@ -51,7 +51,7 @@ fn own_usage() -> usage::Usage {
     usage::of(None).unwrap_or_default()
 }
 
-/// Runs until the shutdown.
+/// Returns free memory to the system and limits stored state, until the shutdown.
 pub(crate) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     let half = services.reconciler.config.memory_budget().bytes() / 2;
     let mut settled = 0;
@@ -59,7 +59,8 @@ pub(crate) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     let mut was_high = false;
     let mut swept = Instant::now();
     let mut swept_cpu_ms = 0;
-    // A burst may go on after its trim, by too little to start another.
+    // A burst may continue after a trim by too little to cause another, so the next sweep trims
+    // too.
     let mut was_growing = false;
     while sleep(CHECK_INTERVAL, &mut shutdown).await {
         let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
@@ -88,7 +89,8 @@ pub(crate) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     }
 }
 
-/// Buffers and caches can fill half of the budget on any busy day, so that alone is no shortage.
+/// Classifies the memory pressure. Buffers and caches can fill half of the budget on any busy day,
+/// so that alone is no shortage.
 fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage {
     if anonymous > budget / 8 * 7 {
         Shortage::Exhausted
@@ -169,7 +171,7 @@ pub(crate) fn findings(services: &Services) -> impl Iterator<Item = Finding> + u
         .chain(keys)
 }
 
-/// Takes every partition's lock.
+/// Exports the memory of each pool. It takes every partition's lock.
 pub(crate) fn metrics(out: &mut Page, services: &Services) {
     let logs = &services.reconciler;
     let budget = services.reconciler.config.memory_budget();

@@ -36,7 +36,7 @@ pub(crate) fn forget_deleted_topics(services: &Services) {
     }
 }
 
-/// Everything, as text.
+/// Renders all metrics as text.
 pub(crate) fn render(services: &Services, findings: &[Finding]) -> String {
     let mut out = Page::default();
     process(&mut out, services.vitals.started);
@@ -216,7 +216,7 @@ fn partitions(out: &mut Page, services: &Services) {
     out.gauges("purlin_log_size_bytes", help, ["topic"], rows);
 }
 
-/// How far the groups are behind that this node coordinates.
+/// The lag of the groups that this node coordinates.
 fn groups(out: &mut Page, services: &Services) {
     let readings = services.lags.readings();
     let rows = |figure: fn(&Reading) -> Option<i64>| {
@@ -228,7 +228,7 @@ fn groups(out: &mut Page, services: &Services) {
     };
     let in_seconds = |(labels, ms): ([String; 2], i64)| (labels, ms as f64 / 1000.0);
     let labels = ["group", "topic"];
-    // Where series are dropped, those with the least time must stay.
+    // The values are negated, so that the series with the least time left survive the cap.
     let left =
         rows(|one| Some(-one.threat?.left_ms?)).map(|(labels, ms)| in_seconds((labels, -ms)));
     let help = "Offsets that a group has yet to read; on its coordinator.";
@@ -424,7 +424,8 @@ fn audit(out: &mut Page, services: &Services) {
     out.counter("purlin_diverged_replicas", help, counts.diverged.get());
 }
 
-/// What this node is to its cluster, and how far its copies are.
+/// The broker's registration, its ISR changes, and the partitions that are offline or short of
+/// in-sync replicas.
 fn replication(out: &mut Page, services: &Services) {
     let status = services.broker.status().borrow().clone();
     out.flag(

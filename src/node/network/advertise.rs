@@ -1,4 +1,4 @@
-//! What clients are told to connect to, and whether that works from here.
+//! Chooses the addresses that the node advertises, and checks that they work.
 
 use crate::Error;
 use purlin_admin_api::findings::ADDRESS_SHARED;
@@ -40,7 +40,7 @@ pub(crate) fn advertised(
         None if bound.ip().is_unspecified() => {
             HostPort { host: machine_name(), port: bound.port() }
         }
-        // A name that was given as the listener is what its giver calls this machine.
+        // A host name that was given for the listener is advertised as given.
         None => HostPort { host: bind.host.clone(), port: bound.port() },
     }
 }
@@ -100,7 +100,7 @@ pub(crate) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
     Err(Error::NotAdmitted { seed: address, reason })
 }
 
-/// The ways in which another node's listeners strand the clients of ours.
+/// Describes each difference from another node's listeners that would break our clients.
 pub(crate) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
     let conflict = |own: &Endpoint| {
         let Endpoint { listener: name, host, port, .. } = own;

@@ -37,7 +37,7 @@ pub(crate) struct Listeners {
 #[derive(Debug)]
 struct Bound {
     config: ListenerConfig,
-    /// Until the client port takes it.
+    /// The socket, until the client port takes it.
     socket: Option<TcpListener>,
     address: SocketAddr,
     advertised: HostPort,
@@ -45,7 +45,7 @@ struct Bound {
     tokens: Option<Arc<TokenValidator>>,
 }
 
-/// Loads the certificate of a TLS listener, if it is of the wanted kind.
+/// Loads the certificate of a TLS listener, if its use of the built-in CA matches `built_in`.
 fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
     let Some(tls) = listener.security.tls.as_ref().filter(|tls| tls.is_built_in == built_in) else {
         return Ok(None);
@@ -132,7 +132,7 @@ impl Listeners {
         self.kafka.iter().map(|bound| &bound.config)
     }
 
-    /// That of the first listener that takes OAuth tokens.
+    /// The validator of the first listener that takes OAuth tokens.
     pub(crate) fn token_validator(&self) -> Option<Arc<TokenValidator>> {
         self.kafka.iter().find_map(|bound| bound.tokens.clone())
     }

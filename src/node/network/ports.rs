@@ -13,7 +13,7 @@ const BACKLOG: u32 = 1024;
 pub enum Ports {
     #[default]
     Exclusive,
-    /// They must be free, and can be reserved afterwards.
+    /// The ports must be free now, and can be reserved once they are bound.
     Reservable,
     Reserved,
 }

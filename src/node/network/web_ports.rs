@@ -41,7 +41,7 @@ pub(crate) const HTTP: WebPort = WebPort {
     setting: broker::HTTP_LISTENER,
 };
 
-/// The hosts that the open ones are to bind.
+/// The hosts to which the enabled ports bind.
 pub(crate) fn hosts(config: &NodeConfig) -> Result<Vec<String>, config::Error> {
     let addresses = [REGISTRY.wanted(config)?, HTTP.wanted(config)?];
     Ok(addresses.into_iter().flatten().map(|address| address.host).collect())

@@ -21,7 +21,8 @@ const START_IT: &str = "start it with its own addresses";
 const ADVERTISING: [&str; 3] = ["advertise", "advertise-rpc", "advertised.listeners"];
 
 impl Stopped {
-    /// Lifts the bar, so that the next start checks for duplicates anew. Returns whether there was one.
+    /// Removes the `barred` file, so that the next start checks for duplicates again. Returns
+    /// whether it existed.
     pub fn confirm_move(&self) -> Result<bool, Refused> {
         address::lift_bar(&*self.disk, &self.root).map_err(|error| unwritable(&self.root, &error))
     }
@@ -98,7 +99,8 @@ impl Stopped {
             .map_err(|error| unwritable(&self.root, &error))
     }
 
-    /// A separation leaves the node without an address, until it registers.
+    /// Whether the copy was separated and has not registered since, which leaves it without an
+    /// address.
     fn is_newly_separated(&self, found: &Survivor) -> bool {
         self.address(found).is_empty()
     }

@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 
 type PartitionId = (TopicId, PartitionIndex);
 
-/// The partitions whose leaders wait. Each asks again at every step, until its commit is recorded.
+/// The partitions whose leaders wait for a commit to be recorded. Each leader keeps asking until it
+/// is.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     partition_ids: Mutex<BTreeSet<PartitionId>>,
@@ -47,7 +48,7 @@ pub(crate) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<Ad
     AdvanceBounds::batches(partitions.into_iter().filter_map(advance).collect())
 }
 
-/// Proposes them as they are wanted, until the shutdown.
+/// Proposes the commits that leaders wait for, until the shutdown.
 pub(crate) async fn record(
     wanted: &Wanted,
     table: &Table,
@@ -60,7 +61,8 @@ pub(crate) async fn record(
             let partitions =
                 partition_ids.iter().filter_map(|at| table.by_id(at.0, at.1)).collect();
             let image = metadata.image();
-            // A partition's lock can be held across a hung write.
+            // This runs on a blocking thread, because a partition's lock can be held across a hung
+            // write.
             let commands = spawn::blocking("commits", move || withheld(partitions, &image)).await;
             let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
             if let Err(error) =

@@ -1,5 +1,5 @@
-//! What this node's partitions want from the controller: other ISRs, and to be rid of replicas
-//! whose storage failed. Gathered, and proposed in batches.
+//! Queues this node's ISR changes and reports of failed replicas, and proposes them to the
+//! controller in batches.
 //!
 //! Invariants:
 //! - At most one batch is under way, so the proposals of a partition are sent in order.
@@ -29,7 +29,7 @@ const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
 
 /// How long one batch may take before its fate counts as unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Before what failed is proposed again.
+/// The pause before a failed batch is proposed again.
 const PAUSE: Duration = Duration::from_millis(50);
 
 type PartitionId = (TopicId, PartitionIndex);
@@ -39,29 +39,31 @@ type PartitionId = (TopicId, PartitionIndex);
 pub(crate) struct ControllerRequests {
     waiting: Mutex<Waiting>,
     soon: Notify,
-    /// Changes whenever failures were answered.
+    /// Notified whenever a report of failures has completed.
     reported: watch::Sender<()>,
     pub(crate) counts: Counts,
     pub(crate) evidence: Arc<Evidence>,
     pub(crate) commits: super::commits::Wanted,
 }
 
-/// Bounded by the partitions of this node: a newer proposal replaces the older one.
+/// The queued requests. They are bounded by this node's partitions, because a newer proposal
+/// replaces the older one.
 #[derive(Debug, Default)]
 struct Waiting {
     isr: BTreeMap<PartitionId, IsrProposal>,
-    /// Replicas without storage.
+    /// Replicas whose storage has failed.
     failed: BTreeSet<PartitionId>,
     /// Replicas that lack records which they once had on disk.
     lost: BTreeSet<PartitionId>,
-    /// Replicas that failed and were not opened again. Nothing milder is reported of them.
+    /// Replicas that failed and were not opened again. They are not reported as merely lacking
+    /// records.
     out: BTreeSet<PartitionId>,
     /// The replicas that are being reported. The request is repeated until it gets a response.
     reporting: BTreeSet<PartitionId>,
 }
 
 impl Waiting {
-    /// A replica lacks records, unless it lacks everything.
+    /// Queues a report that a replica lacks records, unless it has failed altogether.
     fn lose(&mut self, partition_id: PartitionId) {
         if !self.out.contains(&partition_id) {
             self.lost.insert(partition_id);
@@ -69,7 +71,7 @@ impl Waiting {
     }
 }
 
-/// What waits, taken out to be proposed.
+/// The requests that were taken from the queue to be proposed.
 struct Batch {
     isr: Vec<(PartitionId, IsrProposal)>,
     failed: Vec<PartitionId>,
@@ -104,24 +106,24 @@ impl Request {
     }
 }
 
-/// What came of a batch.
+/// The outcome of a proposal.
 pub(crate) enum Fate<T> {
     /// One outcome for each item.
     Responded(T),
-    /// It certainly did not happen.
+    /// The command was certainly not applied.
     NotDone,
-    /// Nobody knows.
+    /// The command may or may not have been applied.
     Unknown,
 }
 
 impl ControllerRequests {
-    /// A leader wants another ISR.
+    /// Queues a leader's proposal to change its ISR.
     pub(crate) fn isr(&self, partition_id: PartitionId, proposal: IsrProposal) {
         self.waiting.lock().isr.insert(partition_id, proposal);
         self.soon.notify_one();
     }
 
-    /// A replica lost its storage.
+    /// Queues a report that a replica's storage has failed.
     pub(crate) fn failed(&self, partition_id: PartitionId) {
         let mut waiting = self.waiting.lock();
         waiting.failed.insert(partition_id);
@@ -131,20 +133,22 @@ impl ControllerRequests {
         self.soon.notify_one();
     }
 
-    /// A replica lacks records that it once had on disk: it must not be elected for them.
+    /// Queues a report that a replica lacks records that it once had on disk, so that it is not
+    /// elected for them.
     pub(crate) fn lost(&self, partition_id: PartitionId) {
         self.waiting.lock().lose(partition_id);
         self.soon.notify_one();
     }
 
-    /// A replica was opened. If it had failed before, it may be in sync again once it holds everything.
+    /// Notes that a replica was opened. If it had failed, it is now reported as only lacking
+    /// records, so that it can rejoin the ISR.
     pub(crate) fn opened(&self, partition_id: PartitionId) {
         if self.waiting.lock().out.remove(&partition_id) {
             self.lost(partition_id);
         }
     }
 
-    /// A topic is gone, and what was wrong with its replicas with it.
+    /// Forgets the failed replicas of a deleted topic.
     pub(crate) fn forget(&self, topic: TopicId) {
         self.waiting.lock().out.retain(|(of, _)| *of != topic);
     }
@@ -209,7 +213,7 @@ impl ControllerRequests {
         waiting.isr.is_empty() && waiting.failed.is_empty() && waiting.lost.is_empty()
     }
 
-    /// These were reported, except those that have to be reported again.
+    /// Ends the report of `partition_ids`, and queues those in `again` once more.
     fn reported(&self, partition_ids: &[PartitionId], usable: bool, again: Vec<PartitionId>) {
         {
             let mut waiting = self.waiting.lock();
@@ -295,7 +299,7 @@ async fn propose_batches(
     }
 }
 
-/// Gives whether everything was answered.
+/// Handles the outcome of ISR proposals. Returns false if they were queued again.
 fn isrs_completed(
     controller_requests: &ControllerRequests,
     proposals: Vec<(PartitionId, IsrProposal)>,
@@ -312,12 +316,12 @@ fn isrs_completed(
         Fate::Responded(Response::AlterPartitions(results)) => {
             for ((partition_id, proposal), result) in proposals.iter().zip(results) {
                 match result {
-                    // What was agreed comes with the metadata.
+                    // The partition learns its new ISR from the metadata.
                     Ok(_) => count(controller_requests, before, *partition_id, proposal),
                     Err(refusal) => {
                         purlin_base::debug!(topic = %partition_id.0, partition = %partition_id.1, %refusal, "no other ISR");
                         controller_requests.counts.isr_refused.add_one();
-                        // Otherwise this may answer a repetition of what was done.
+                        // Other refusals may be for a repetition of a change that was applied.
                         if refusal.kind.settles_isr_change() {
                             refuse(*partition_id, proposal);
                         }
@@ -372,7 +376,7 @@ fn change(
     }
 }
 
-/// What has to be reported again. Said twice it changes nothing more.
+/// The failures that have to be reported again. Reporting one twice is harmless.
 fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<PartitionId> {
     let results = match fate {
         Fate::Responded(Response::ReplicasFailed(results)) => results,
@@ -385,7 +389,7 @@ fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<Partitio
     for (partition_id, result) in failed.iter().zip(results) {
         match result {
             Ok(()) => {}
-            // A newer registration of this process knows nothing of it.
+            // The report is repeated under this process's newer registration.
             Err(refusal)
                 if matches!(
                     refusal.kind,

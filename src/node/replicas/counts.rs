@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Each only grows.
+/// The counters of ISR changes, leaderships and compaction.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     /// ISRs that this node, as leader, made smaller.
@@ -23,7 +23,7 @@ pub(crate) struct Counts {
     pub(crate) cleaner_records_removed: Count,
 }
 
-/// One count.
+/// A counter that only grows.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 

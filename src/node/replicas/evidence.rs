@@ -24,12 +24,13 @@ pub(crate) struct Evidence {
     soon: Notify,
 }
 
-/// Bounded by the partitions of this node.
+/// What is known of each replica on this node.
 #[derive(Debug, Default)]
 struct Replicas {
     provenance: BTreeMap<PartitionId, Provenance>,
     electing: BTreeSet<PartitionId>,
-    /// An index of `provenance`, because every change of the metadata asks for it.
+    /// The replicas whose provenance is suspect. This index exists because every change of the
+    /// metadata asks for them.
     suspect: BTreeSet<PartitionId>,
     /// A replica that the checkpoint may list as incomplete is in sync again.
     caught_up: bool,
@@ -52,7 +53,7 @@ impl Replicas {
 }
 
 impl Evidence {
-    /// A replica lacks records that were durable.
+    /// Notes that a replica lacks records that were durable.
     pub(crate) fn lost(&self, partition_id: PartitionId) {
         self.replicas.lock().note(partition_id, Provenance::note_loss);
     }
@@ -61,7 +62,7 @@ impl Evidence {
         self.replicas.lock().note(partition_id, Provenance::note_discard);
     }
 
-    /// A replica is as a clean stop left it.
+    /// Notes that a replica is as a clean stop left it.
     pub(crate) fn stopped(&self, partition_id: PartitionId) {
         self.replicas.lock().note(partition_id, Provenance::note_clean_stop);
     }
@@ -144,7 +145,8 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     }
     let (inside, beyond): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
         summary.corruption.iter().partition(|range| range.from < summary.end);
-    // Deleted records must not make the only complete log lose to a shorter one.
+    // Corruption below the log start is ignored, so that the only complete log does not lose to a
+    // shorter one.
     let start = partition.history().decided_start();
     let live =
         |range: &&CorruptRange| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
@@ -175,7 +177,8 @@ pub(crate) async fn report(
             let table = Arc::clone(table);
             let node = broker.node_id();
             let epoch = broker.epoch();
-            // A partition's lock can be held across a hung write.
+            // This runs on a blocking thread, because a partition's lock can be held across a hung
+            // write.
             let gather = move || shared.reports(&table, node, epoch);
             for reports in spawn::blocking("log reports", gather).await.unwrap_or_default() {
                 if let Err(error) = broker.metadata.report_logs(reports).await {

@@ -27,13 +27,13 @@ const POLL: Duration = Duration::from_millis(1);
 /// A handover that takes longer is polled less often, and may well be ended by a kill.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// How far the last upload to the bucket is.
+/// The stage of a stopping node's last upload to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Upload {
-    /// It waits for the leaderships to move.
+    /// The upload waits for the leaderships to move.
     Held,
     Running,
-    /// It has ended, or is not needed.
+    /// The upload has ended, or is not needed.
     Over,
 }
 
@@ -64,25 +64,27 @@ pub fn stop_sequence(node: NodeId, now_ms: u64) -> StopSequence {
 /// Seals the partitions of a stopping node, and watches their followers.
 #[derive(Debug)]
 pub struct Backlogs {
-    /// Followers are watched too, because they may still be elected.
+    /// Each replica with its last known backlog. Followers are included, because they may still be
+    /// elected.
     replicas: Vec<(Arc<Partition>, Option<Backlog>)>,
 }
 
 impl Backlogs {
-    /// Nothing is sealed before the first poll.
+    /// Watches all replicas in `table`. Nothing is sealed before the first poll.
     #[must_use]
     pub fn of(table: &Table) -> Self {
         Self { replicas: table.all().into_iter().map(|replica| (replica, None)).collect() }
     }
 
-    /// Never blocks.
+    /// Seals the partitions that this node leads, and returns their backlogs. It never blocks.
     pub fn poll(&mut self) -> Vec<Backlog> {
         for (replica, known) in &mut self.replicas {
             let partition = replica.topic_partition().partition;
             let backlog = |missing| Backlog { topic_id: replica.topic_id(), partition, missing };
             match replica.handover().prepare_stop() {
                 Poll::Ready(missing) => *known = missing.map(Some).map(backlog),
-                // Among many busy replicas, one is always locked.
+                // A locked replica keeps its last known backlog, because among many busy ones some
+                // replica is always locked.
                 Poll::Pending => *known = known.take().or_else(|| Some(backlog(None))),
             }
         }
@@ -150,7 +152,8 @@ pub(crate) fn release(upload: &watch::Sender<Upload>) {
     });
 }
 
-/// Runs early, because a supervisor may kill the process before the followers have caught up.
+/// Writes `promised-offsets` early, because a supervisor may kill the process before the followers
+/// have caught up.
 async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {
@@ -176,8 +179,9 @@ fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
     }
 }
 
-/// Stays a moment for connected producers, whose next write is then told the new leader. One that
-/// finds the connection closed must ask for metadata, which franz-go does only once in 5 s.
+/// Keeps serving connected producers briefly, so that their next write learns the new leader. A
+/// producer that finds the connection closed must ask for metadata, which franz-go does only once
+/// in 5 s.
 pub(crate) async fn redirect_producers(
     broker: &Broker,
     quorum: &QuorumMonitor,

@@ -29,7 +29,8 @@ const PROBE_INTERVAL_MS: u64 = 500;
 /// The shortest period, in milliseconds, in which the high watermarks are recorded.
 const WATERMARKS_MS_MIN: u64 = 100;
 
-/// The pause between two records is at most one second, or one for every this many partitions.
+/// The longest pause between two writes of the high watermarks is one second for every this many
+/// partitions, and at least one second.
 const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
 
 /// Knows whether this node has a quorum, and which nodes are up while it has none.
@@ -114,7 +115,7 @@ impl QuorumMonitor {
     }
 }
 
-/// Runs until the shutdown.
+/// Tracks the controller's silence and switches read-only mode, until the shutdown.
 pub(crate) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
     tokio::select! {
         () = shutdown.wait() => {}
@@ -138,7 +139,8 @@ async fn measure_silence(quorum: &QuorumMonitor) {
     }
 }
 
-/// Starts before read-only mode does, so that its first responses are already informed.
+/// Probes the other nodes while the controller is silent. It starts before read-only mode does, so
+/// that the mode's first responses already know which nodes are up.
 async fn probe(quorum: &QuorumMonitor) {
     let session_ms = quorum.reconciler.config.session_timeout_ms();
     loop {
@@ -188,7 +190,8 @@ async fn switch(quorum: &QuorumMonitor) {
         // Only a quorum can migrate an old state, and no client may read it before that.
         let is_current = !image.state().metadata_version().needs_migration();
         let is_due = is_lost && has_served && is_current && !*quorum.accepts_clients.borrow();
-        // One whose start is failing may hold another history than the cluster.
+        // A node whose metadata has failed stays closed, because it may hold another history than
+        // the cluster.
         let opens = is_due && quorum.metadata.status().failure.is_none();
         if opens {
             let reconciler = Arc::clone(&quorum.reconciler);
@@ -201,8 +204,8 @@ async fn switch(quorum: &QuorumMonitor) {
     }
 }
 
-/// Without a lease this node may have been replaced, and would not hear of it. Requests that wait
-/// for its followers would then last until their own timeout.
+/// Releases requests that wait for followers while this node has no lease. It may have been
+/// replaced without hearing of it, and they would last until their own timeout.
 async fn release_waiting(quorum: &QuorumMonitor) {
     loop {
         pulse::sleep(Duration::from_millis(CHECK_MS)).await;
@@ -213,7 +216,7 @@ async fn release_waiting(quorum: &QuorumMonitor) {
                 table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
             };
             spawn::blocking("lease", release).await;
-            // Bounds the cost with many partitions.
+            // This pause bounds the cost with many partitions.
             sleep((began.elapsed() * 20).min(Duration::from_secs(1))).await;
         }
     }
@@ -263,8 +266,8 @@ pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: 
     }
 }
 
-/// Doubles the pause between two records for as long as partitions are active. It counts rounds of
-/// [`WATERMARKS_MS_MIN`].
+/// Doubles the pause between two writes of the high watermarks for as long as partitions are
+/// active. It counts rounds of [`WATERMARKS_MS_MIN`].
 #[derive(Debug, Default)]
 struct Pace {
     pause: u64,

@@ -1,6 +1,7 @@
 //! The first user of a secure cluster, and its client configuration `admin.properties`.
 //!
-//! Invariant: a password that a start is given never changes an existing user, unless that start resets it.
+//! Invariant: a password that is given at a start never changes an existing user, unless that start
+//! resets it.
 
 use super::login::{self, Borrower};
 use super::{Security, unusable};
@@ -141,7 +142,7 @@ impl AdminFile {
                     file.update(&rules);
                 }
                 let is_stored = offered.is_some_and(|password| file.adopt(&rules, &password));
-                // Verifying a password is slow on purpose.
+                // The password is verified only after a change, because that is slow on purpose.
                 let is_due = is_outdated || is_stored || !file.path.exists();
                 let has_login = had_login.filter(|_| !is_due);
                 (Some(has_login.unwrap_or_else(|| file.has_login(&rules))), file)
@@ -166,7 +167,7 @@ impl AdminFile {
         is_stored
     }
 
-    /// A file that was edited to name another user counts as a login.
+    /// Whether the file has a working login. A file that was edited to name another user counts.
     fn has_login(&self, rules: &Rules) -> bool {
         let is_ours = self.stored(USER).is_some_and(|user| user.expose() == NAME);
         match self.stored(PASSWORD).filter(|_| is_ours) {
@@ -182,14 +183,16 @@ impl AdminFile {
         lines.find_map(|line| line.strip_prefix(prefix)).map(Secret::new)
     }
 
-    /// A node that was given no password keeps the one that it generated to itself.
+    /// Sends the stored password to a peer. A node that was given no password does not share the
+    /// one that it generated.
     pub(crate) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
         let file = self.given.as_ref().map(|_| self.clone());
         let read = move || file?.stored(PASSWORD);
         login::respond(request, spawn::blocking("admin password", read).await.flatten().as_ref())
     }
 
-    /// Returns whether the given password has changed. A pipe has nothing more to say.
+    /// Reads the password file again, unless it is a pipe. Returns whether the password has
+    /// changed.
     fn reread(&mut self) -> bool {
         let read = self
             .source

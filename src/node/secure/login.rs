@@ -10,7 +10,7 @@ use purlin_security::tls::Secret;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// After this many nodes were asked in vain, only one call of [`Borrower::query`] in as many asks another.
+/// After this many nodes were asked in vain, [`Borrower::query`] asks only once in this many calls.
 const EAGER_REQUESTS: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -26,7 +26,7 @@ impl Message for Call {
     }
 }
 
-/// Asks the other nodes in turn.
+/// Asks the other nodes in turn for the administrator's password.
 pub(super) struct Borrower {
     peers: Peers,
     request_count: usize,
@@ -50,7 +50,7 @@ impl Borrower {
         self.peers.call(node, Request::new(Call::Password)).await.ok()?.map(Secret::new)
     }
 
-    /// The next need is served at once again.
+    /// Ends the back-off, so that the next query is sent at once.
     pub(super) fn reset(&mut self) {
         self.request_count = 0;
     }

@@ -36,7 +36,7 @@ pub struct Options {
     pub token: Option<Token>,
     pub secret: Option<ClusterSecret>,
     pub admin_password: Option<Secret>,
-    /// Where that was read from, if from a file.
+    /// The file from which `admin_password` was read, if any.
     pub admin_password_file: Option<PathBuf>,
     pub names: Vec<String>,
     pub lifetime_s: Option<i64>,
@@ -300,7 +300,8 @@ pub(super) fn warn_of_open_ports(rpc: SocketAddr, admin: SocketAddr) {
     }
 }
 
-/// Settings that the operator did not give. They are derived at each start, and never saved.
+/// Sets the secure defaults of settings that the operator did not give. They are derived at each
+/// start, and never saved.
 fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) {
     let mut super_users = vec![format!("User:{}", administrator::NAME)];
     super_users.extend(broker::SUPER_USERS.get(broker));

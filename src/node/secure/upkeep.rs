@@ -18,16 +18,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two checks of certificates, removed nodes and CA updates.
+/// Milliseconds between two checks of certificates, removed nodes and CA updates.
 const UPKEEP_MS: u64 = 1_000;
 /// How long a rotation keeps the old CA after the switch, while listeners reload their files.
 const RETIRE_DELAY_MS: u64 = 3_000;
-/// Between two repetitions of a warning about certificates.
+/// Milliseconds between two repetitions of a warning about certificates.
 const WARNING_INTERVAL_MS: u64 = 600_000;
 
 const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 
-/// A member's keyring. It holds for one registration, because a restart may be from an older disk.
+/// The keyring revision that a member has confirmed. It holds for one registration, because a
+/// restart may be from an older disk.
 type Confirmation = (Option<BrokerEpoch>, Revision);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Refuses a node that asks clients to log in, while its rpc port lets anyone past that.
+//! Refuses a node whose clients must log in, if its rpc port lets anyone bypass the login.
 
 use purlin_security::tls::ClientAuth;
 use purlin_settings::broker::{AUTHORIZER_CLASS_NAME, RPC_WITHOUT_LOGIN_ENABLE};

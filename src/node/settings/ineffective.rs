@@ -19,7 +19,8 @@ const SWITCHED: [(&str, &str, &str); 3] = [
     (names::AUDIT_BYTES_PER_SECOND, "0", names::AUDIT_INTERVAL_MS),
 ];
 
-/// One warning for each such setting. A secure node has an authoriser and SASL_SSL by default.
+/// Returns one warning for each ineffective setting. A secure node has an authoriser and SASL_SSL
+/// by default.
 pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
     let mut check = Check { resolved, warnings: Vec::new() };
     let mut config = resolved.config.clone();
@@ -124,7 +125,8 @@ impl<'a> Check<'a> {
                 }
                 _ => continue,
             };
-            // No limit, or the codec's own level, is what the other topics get too.
+            // The value -1 (no limit, or the codec's own level) is what the other topics get
+            // anyway.
             if self.given(key) != Some("-1") {
                 let problem = format!("applies only to topics that set {needed}; see {default}");
                 self.warn(key, &problem);
@@ -138,7 +140,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// As in Kafka, `log.retention.ms` overrides `log.retention.hours` from any source.
+    /// Warns of settings that a synonym overrides. As in Kafka, `log.retention.ms` overrides
+    /// `log.retention.hours` from any source.
     fn shadowed(&mut self) {
         let settings = &self.resolved.settings;
         for definition in listed(TOPIC) {
@@ -241,7 +244,8 @@ impl<'a> Check<'a> {
         for key in self.keys() {
             let (name, plain) =
                 split_listener_key(key).map_or((None, key), |(name, plain)| (Some(name), plain));
-            // `admin.properties` names it as the CA of the listener's certificate.
+            // The truststore has a use on a secure node: `admin.properties` names it as the
+            // listener's CA.
             if is_secure && key == names::SSL_TRUSTSTORE_LOCATION {
                 continue;
             }

@@ -48,8 +48,8 @@ pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
     })
 }
 
-/// `s3://bucket` in a file or variable would become the directory `s3:/bucket`. One that an earlier
-/// release has created still opens.
+/// Refuses a URL as the data directory: `s3://bucket` would become the directory `s3:/bucket`. One
+/// that an earlier release has created still opens.
 pub(super) fn url_as_data_dir(resolved: &Resolved) -> Option<Error> {
     let dir = &resolved.config.data_dir;
     let scheme = url_scheme(dir.to_str()?).filter(|_| !dir.exists())?;

@@ -107,7 +107,7 @@ impl Services {
         self.surroundings.set_lease(has_lease);
     }
 
-    /// For group requests.
+    /// The coordinators, which serve group requests.
     #[must_use]
     pub fn coordinators(&self) -> &Arc<Coordinators> {
         &self.coordinators

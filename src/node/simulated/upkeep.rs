@@ -28,7 +28,7 @@ pub struct Symptom {
     pub message: String,
 }
 
-/// A background task's hold on a host. The host may apply newer metadata meanwhile.
+/// What a background task uses of a host. The host may apply newer metadata meanwhile.
 #[derive(Debug)]
 pub struct Upkeep {
     reconciler: Arc<Reconciler<Outbox>>,

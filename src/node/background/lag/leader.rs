@@ -1,4 +1,4 @@
-//! What a coordinator asks the leaders of partitions.
+//! The calls by which a group coordinator gets offsets and timestamps from partition leaders.
 
 use super::{Extents, PartitionId};
 use bytes::Bytes;
@@ -21,16 +21,17 @@ use tokio::time::{Instant, timeout_at};
 
 /// Partitions that one call asks about.
 const CALL_PARTITIONS_MAX: usize = 2_000;
-/// Offsets whose next record one call asks for. The next look asks for the rest.
+/// The most offsets whose next record one call asks for. The next measurement asks for the rest.
 const CALL_OFFSETS_MAX: usize = 10_000;
-/// Both calls together fit into the time for which the console waits for a node.
+/// The timeout of a call. Both calls together fit into the console's wait for a node.
 const CALL_MAX: Duration = Duration::from_millis(1_200);
 const READING_MAX: Duration = Duration::from_millis(1_000);
 const READS_AT_ONCE: usize = 8;
 const READ_BYTES: usize = 16 * 1024;
-/// Reads of nothing but markers and aborted records, after which the last of them stands for the next record.
+/// The most reads that find only markers and aborted records. After that, the last skipped batch
+/// counts as the next record.
 const SKIPPED_READS_MAX: usize = 64;
-/// The first record of a batch that is larger stands for all of them.
+/// A batch that decompresses to more than this is represented by its first record's timestamp.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -60,7 +61,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Of a partition that this node leads.
+    /// The extent of a partition, or `None` if this node does not lead it.
     fn of(node: &Handles, (topic, index): PartitionId) -> Option<Self> {
         let partition = node.table.by_id(topic, index)?;
         let offsets = partition.led_offsets(LeaderEpoch::NONE).ok()?;
@@ -88,7 +89,7 @@ pub(super) enum Next {
     Nothing,
 }
 
-/// Leaves out the rows of partitions without a leader.
+/// Groups rows by their partition's leader, and leaves out partitions that have none.
 fn by_leader<T>(
     image: &Image,
     rows: impl IntoIterator<Item = T>,
@@ -128,7 +129,8 @@ pub(super) async fn extents(node: &Handles, partition_ids: BTreeSet<PartitionId>
     all
 }
 
-/// The next records that the leaders find in time. They look in the order of `offsets`, at local ones first.
+/// The next records that the leaders find in time. A leader reads in the order of `offsets`, local
+/// offsets before remote ones.
 pub(super) async fn next_records(
     node: &Handles,
     offsets: Vec<CommittedAt>,
@@ -174,7 +176,8 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
     })
 }
 
-/// A slow bucket must not hide the ages in other partitions, nor one slow object those in others.
+/// Reads next records until a deadline. Local reads go first and several reads run at once, so that
+/// a slow bucket or object does not hold up the other partitions.
 async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
     let deadline = Instant::now() + READING_MAX;
     let mut found = vec![None; offsets.len()];
@@ -200,7 +203,7 @@ async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<N
     found
 }
 
-/// `None` if the log cannot be read there.
+/// Finds the next record from `from` on. Returns `None` if the log cannot be read there.
 async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
     let mut offset = from;
     let mut isolation = Isolation::ReadCommitted;

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use threat::Threat;
 
-/// Milliseconds between two looks at how far groups are behind.
+/// Milliseconds between two measurements of the groups' lag.
 const GROUP_LAG_LOOK_MS: u64 = 10_000;
 
 /// A group without members is active for this long after a commit, so that a daily job counts.
@@ -47,19 +47,20 @@ const LOSS_REPORT_MS: i64 = 3_600_000;
 type PartitionId = (TopicId, PartitionIndex);
 type Extents = BTreeMap<PartitionId, Extent>;
 
-/// One group in one topic.
+/// The measured lag of one group in one topic.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) group: Str,
     pub(crate) topic: Str,
     pub(crate) position: GroupPosition,
-    /// This and the next are only set for an active group.
+    /// The retention limit that the group is close to. It and `has_lost_recently` are only set for
+    /// an active group.
     pub(crate) threat: Option<Threat>,
     pub(crate) has_lost_recently: bool,
     lost_at: TimestampMs,
 }
 
-/// The last look, and what it has read.
+/// The last measurement, and the cache of next records.
 #[derive(Debug, Default)]
 pub(crate) struct Lags {
     readings: Mutex<Arc<Vec<Reading>>>,
@@ -100,7 +101,7 @@ impl Lags {
     }
 
     async fn look(&self, node: &Handles) {
-        // More cost more than the numbers are worth; tools compute them for one group at a time.
+        // The number of offsets is capped for cost. Tools compute the lag for one group at a time.
         let mut all = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
         let image = node.metadata.image();
         all.retain_mut(|offsets| {
@@ -142,7 +143,7 @@ fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     })
 }
 
-/// What one look has found.
+/// The inputs of one measurement.
 struct Look<'a> {
     image: &'a Image,
     extents: &'a Extents,
@@ -187,7 +188,8 @@ impl Look<'_> {
                 is_losing |= unread.is_losing(committed, decided);
                 position
             }));
-        // A single offset is a marker, unless the group had a record to read.
+        // One deleted offset may be just a marker, so it counts as a loss only if the group had a
+        // record to read.
         let is_new_loss = earlier.map_or(is_losing, |earlier| {
             position.deleted_unread > earlier.position.deleted_unread
                 && (is_losing || earlier.position.age_ms > Some(0))
@@ -208,17 +210,18 @@ impl Look<'_> {
     }
 }
 
-/// An earlier coordinator's clock may have been ahead.
+/// Compares in both directions, because an earlier coordinator's clock may have been ahead.
 fn is_within(time: TimestampMs, now: TimestampMs, span_ms: i64) -> bool {
     now.since(time).0.saturating_abs() < span_ms
 }
 
-/// An abandoned group would be warned of for as long as its offsets are kept.
+/// Whether the group has members or a recent commit. Warnings about an abandoned group would last
+/// for as long as its offsets are kept.
 fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
     offsets.has_members || is_within(offsets.committed_at, now, ACTIVE_MS)
 }
 
-/// Looks every few seconds, until the shutdown.
+/// Measures the lag every few seconds, until the shutdown.
 pub(crate) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
     while crate::tasks::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
         tokio::select! {

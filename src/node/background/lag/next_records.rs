@@ -10,13 +10,13 @@ use purlin_broker::kafka::CommittedAt;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The offsets of one look, and as many that tools have asked about since.
+/// Room for the offsets of one measurement, and for as many that tools have asked about since.
 const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
 
 #[derive(Debug)]
 struct Entry {
     next: Next,
-    /// These three are of the log just before the read.
+    /// `last_stable`, `end` and `compacted` describe the log just before the read.
     last_stable: Offset,
     end: Offset,
     compacted: Offset,
@@ -38,7 +38,7 @@ impl Entry {
     }
 }
 
-/// By partition, and by the offset at which a group will resume there.
+/// The cached next records, by partition and by the offset at which a group will resume.
 #[derive(Debug, Default)]
 pub(super) struct NextRecords {
     partitions: BTreeMap<PartitionId, BTreeMap<Offset, Entry>>,

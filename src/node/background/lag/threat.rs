@@ -10,7 +10,7 @@ use purlin_settings::topic::{RETENTION_BYTES, RETENTION_MS};
 pub(crate) struct Threat {
     /// The name of the topic config.
     pub(crate) limit: &'static str,
-    /// Until the limit is reached, if the group stands still.
+    /// The time until the limit is reached, if the group makes no progress.
     pub(crate) left_ms: Option<i64>,
 }
 
@@ -34,7 +34,8 @@ impl Threat {
         let by_time = position.age_ms.filter(|age_ms| is_near(*age_ms, ms_max)).map(|age_ms| {
             Self { limit: RETENTION_MS.name, left_ms: Some((ms_max - age_ms).max(0)) }
         });
-        // Both are estimates: the backlog by its share of the offsets, and the rate by the time that it took.
+        // Two values are estimated: the backlog's bytes from its share of the offsets, and the
+        // write rate from the backlog's age.
         let backlog =
             extent.bytes as f64 * lag as f64 / extent.end.since(extent.start).max(1) as f64;
         let has_record = position.age_ms != Some(0);

@@ -29,7 +29,8 @@ const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
 /// The pause after a scrub pass, as a multiple of the time that the pass took.
 const SCRUB_PAUSE_FACTOR: u32 = 10;
 
-/// With more partitions, the entries of removed ones are not looked for at every such sync.
+/// Removed partitions are pruned from `durable-offsets` at most once in N syncs, where N is the
+/// number of partitions divided by this.
 const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
 /// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have set aside,
@@ -39,12 +40,12 @@ const UNUSED_COUNT_ROUNDS: u64 = 120;
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
 const THROTTLE_POLL: Duration = Duration::from_millis(20);
 
-/// The intervals from a check of so many partitions to the next.
+/// How many repair intervals to wait after checking this many partitions.
 fn intervals_after(partitions: usize) -> u32 {
     (partitions / REPAIR_PARTITIONS_PER_INTERVAL).max(1) as u32
 }
 
-/// Runs until the shutdown.
+/// Runs the scrub, repairs, retries and syncs of `durable-offsets`, until the shutdown.
 pub(super) async fn guard(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
@@ -119,7 +120,7 @@ fn repair_one(
     let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
-    // The leader is the busiest, and the only peer that would pass a loss on.
+    // The leader is asked last: it is the busiest, and the only peer that would pass a loss on.
     peers.sort_dyn_by_key(|peer| decided.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
     let throttles = || reconciler.throttles(&metadata.image());
@@ -150,7 +151,7 @@ fn repair_one(
                 found = query => found,
             }
         })?;
-        // A peer that timed out is not waited for with every request.
+        // The peer that answered is asked first next time, so that a timeout is not repeated.
         peers.rotate_left(rank);
         throttle.spend(batches.len(), now_ms());
         // An operator may raise the rate meanwhile.
@@ -203,6 +204,7 @@ async fn resume(
     }
 }
 
+/// Periodically syncs `durable-offsets`, and prunes partitions that this node no longer has.
 async fn sync_evidence(
     reconciler: &Arc<Reconciler>,
     metadata: &purlin_metadata::Handle,

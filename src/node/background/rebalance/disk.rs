@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Milliseconds between two measurements of a node's disk.
 const DISK_MEASURE_MS: u64 = 1_000;
 
-/// Runs until it is dropped.
+/// Reports changes in disk usage to the controller, until the future is dropped.
 pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metadata::Handle) {
     loop {
         let image = metadata.image();
@@ -31,16 +31,16 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
     }
 }
 
-/// The disk, if it has changed since the last report. May wait for the disk.
+/// The disk's usage, if it has changed since the last report. May block on the disk.
 fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     let state = image.state();
     let node = reconciler.node;
     let statics = reconciler.statics();
     let configs = image.config_layers(None, node, &statics);
-    // This takes every partition's lock, so most measurements do without it.
+    // The sum takes every partition's lock, so it is computed only when needed.
     let log_bytes =
         LazyCell::new(|| reconciler.table.all().iter().map(|one| one.size_bytes()).sum::<u64>());
-    // Writes stop at the reserve.
+    // The reserve does not count as available, because writes stop there.
     let measured = usage::disk(&reconciler.logs_dir)
         .map(|(used, available)| (used, available.saturating_sub(DISK_RESERVE_BYTES)));
     let (used, available) = match REBALANCE_DISK_CAPACITY_BYTES.get(&configs) {

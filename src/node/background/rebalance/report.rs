@@ -60,14 +60,14 @@ pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
     all
 }
 
-/// On the controller, this visits every partition.
+/// The findings about racks. Only the controller reports them, and it visits every partition.
 pub(crate) fn rack_findings(metadata: &purlin_metadata::Handle, vitals: &Vitals) -> Vec<Finding> {
     let status = metadata.status();
     // An isolated node's metadata may be out of date.
     if status.controller != Some(status.node_id) || !vitals.is_serving() || metadata.is_isolated() {
         return Vec::new();
     }
-    // While a vote moves, the list has the old voters and the new.
+    // During a change of voters, the list has both the old voters and the new, so it is not used.
     let voters = if status.voters_change { Vec::new() } else { status.voters };
     let image = metadata.image();
     rebalance::rack_findings(image.state(), &voters, &metadata.healing_status())

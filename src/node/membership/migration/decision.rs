@@ -58,7 +58,8 @@ impl Facts {
         if !self.applied.needs_migration() {
             return Decision::Serve;
         }
-        // A forced recovery or a repair can lose the entry that the other evidence stems from.
+        // A leader with the whole log ignores the other evidence, because a forced recovery or a
+        // repair can lose the entry that it stems from.
         if self.is_cluster_current() && !self.has_whole_log {
             return Decision::CatchUp;
         }

@@ -1,4 +1,4 @@
-//! Asks who else runs, in which release, and at which metadata version.
+//! Asks the other nodes for their release and their cluster's metadata version.
 
 use super::decision::{Decision, Facts, OlderNodes};
 use crate::Error;
@@ -28,7 +28,7 @@ pub(super) struct Peer {
 /// What one process has found out about the others.
 #[derive(Debug)]
 pub(super) struct PeerPoll {
-    /// Who asks. With the cluster id zero, a node of any cluster counts.
+    /// The identity of the caller. With the cluster id zero, a node of any cluster counts.
     own: Own,
     trust: Option<Arc<Trust>>,
     /// The nodes of the latest round, of whatever cluster.
@@ -136,7 +136,8 @@ impl PeerPoll {
         Some(Peer { address: address.to_owned(), sighting: sighting? })
     }
 
-    /// The question has a pool of its own, because the node's may not talk to older releases.
+    /// Asks a peer for the cluster's version. This uses a separate pool, because the node's own may
+    /// refuse to talk to older releases.
     async fn query_version(&self, peer: &Peer) -> Option<MetadataVersion> {
         let requested = &peer.sighting.identity;
         let own = Own { cluster_id: requested.cluster_id, ..self.own.clone() };

@@ -44,7 +44,8 @@ pub(crate) struct Migration<'a> {
 impl Migration<'_> {
     /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves Raft.
     pub(crate) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
-        // Followers of nodes that are done hear what any starting node tells them.
+        // The replica server has no partitions, so followers get the responses of any starting
+        // node.
         let no_partitions = Arc::new(Table::new());
         let budget = self.config.broker.memory_budget();
         let replicas = ReplicaServer::within(no_partitions, Arc::clone(self.clock), budget);
@@ -73,7 +74,8 @@ impl Migration<'_> {
         self.metadata.image().state().metadata_version()
     }
 
-    /// Ends the wait at once, also while a round of questions waits for a silent node.
+    /// Waits until the migration is applied. It ends the wait at once, even if `drive` is waiting
+    /// for a silent node.
     async fn await_entry(&self) -> Result<(), Error> {
         let mut changes = self.metadata.subscribe();
         while self.applied().needs_migration() {
@@ -96,7 +98,7 @@ impl Migration<'_> {
         let mut poll = PeerPoll::new(self.pool.own().clone(), self.trust.clone());
         let mut reminded = None;
         loop {
-            // In this order, the applied version is the cluster's if the node has the whole log.
+            // The order matters: read after that check, the applied version is the cluster's.
             let has_whole_log = self.metadata.leads_with_whole_log().await;
             let applied = self.applied();
             let own = Facts { applied, has_whole_log, ..Facts::of_directory(recorded, logged) };
@@ -129,7 +131,8 @@ impl Migration<'_> {
         spawn::blocking("stored addresses", move || read_log(&*disk, &root, &identity)).await?
     }
 
-    /// The log lines come first, because the state no longer tells the values afterwards.
+    /// Proposes the migration. The kept values are logged first, because the state no longer has
+    /// them afterwards.
     async fn propose(&self, from: MetadataVersion) {
         let to = MetadataVersion::LATEST;
         purlin_base::info!(%from, %to, "migrating the cluster; there is no rollback");

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 const LISTENER: &str = "admin";
 
-/// The routes for monitoring, which calls a node by any name. They name topics and groups, and do not
-/// authorise by themselves.
+/// The monitoring routes. They skip the `Host` check, because monitoring may call a node by any
+/// name. They show topics and groups, so a login needs Describe on the cluster.
 const MONITORING: [&str; 3] = ["/metrics", "/healthz", "/can-stop"];
 
 /// The state of [`authenticate`].

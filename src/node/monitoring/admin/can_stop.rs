@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// With its last check, a wait must end before a secure port closes a silent connection.
+/// The longest `wait`. It must end, with its last check, before a secure port closes a silent
+/// connection.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 

@@ -41,15 +41,16 @@ impl ResponseLimiter {
     fn turns_of(&self, path: &str) -> Option<&Turns> {
         match path {
             "/metrics" => Some(&self.scrapes),
-            // Load balancers use it as a probe, and its callers take turns at the partitions anyway.
+            // Load balancers use `/healthz` as a probe, and its partition scans run one at a time
+            // anyway.
             "/healthz" => None,
             _ => Some(&self.reads),
         }
     }
 }
 
-/// Charges each response to the memory budget. It follows the login, so only authenticated clients
-/// take turns.
+/// Charges each response to the memory budget. It runs after the login, so only authenticated
+/// clients take turns.
 pub(super) async fn bound(
     State(limiter): State<ResponseLimiter>,
     Extension(caller): Extension<AdminCaller>,

@@ -126,7 +126,8 @@ impl Monitor {
             }
         }
 
-        // Requests that wait here for partitions that others now lead would only time out.
+        // Clients are disconnected if others now lead their partitions, because requests that wait
+        // here would only time out.
         let status = services.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
         let unaware = replaced && image.state().is_active(node) && !services.quorum.is_read_only();

@@ -3,7 +3,8 @@
 use crate::vitals::DiskFault;
 use purlin_storage::limits::DISK_RESERVE_BYTES;
 
-/// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles it.
+/// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles
+/// it.
 const DISK_RECOVERY_MS_MIN: u64 = 2_000;
 
 /// The limit of that doubling. A disk that stays healthy this long starts again from the minimum.

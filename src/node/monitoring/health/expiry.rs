@@ -27,7 +27,7 @@ pub(crate) fn findings<F: Fetchers>(
         ),
         false => "give all nodes the same settings".to_owned(),
     };
-    // A warning, because a rolling change of a setting passes through this state.
+    // This is only a warning, because a rolling change of a setting passes through this state.
     let defaults = listing(
         codes::DEFAULTS_DIFFER,
         "the nodes' settings differ, and one value applies to all",
@@ -58,7 +58,7 @@ pub(crate) fn findings<F: Fetchers>(
     defaults.into_iter().chain(clock).collect()
 }
 
-/// `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
+/// Formats a difference, as in `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
 pub(super) fn describe(Difference { name, nodes, kept }: &Difference) -> String {
     let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
     let one = |(value, ids): (&String, &Vec<NodeId>)| {

@@ -69,7 +69,7 @@ fn no_quorum(services: &Services) -> String {
              this lasts, check their disks and the network, and start any that are down"
         );
     }
-    // `node list` cannot name them, because it asks the controller.
+    // The message names the voters, because `node list` needs the controller.
     let voters: Vec<_> =
         services.metadata.status().voters.iter().map(|id| format!("node {id}")).collect();
     let voters =

@@ -78,7 +78,8 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
         files.map(|file| range(&file.log, file.from, file.upto)).collect()
     };
     let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
-    // A leader takes no filler from a follower, and leadership moves when its node stops.
+    // The advice is to repair every replica, because a leader does not copy a follower's filler for
+    // a corrupt range, and leadership moves when its node stops.
     let repair = "if it stays, no replica has a copy that can be verified: on each replica's node in \
                   turn, stop it, run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \
@@ -174,7 +175,8 @@ fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
             .then(|| format!("{}-{index} for {}", topic.name, nodes.join(" and ")))
     });
     let risky = image.state().risky_elections().filter(|(topic, index, _)| {
-        // The replica that was elected may be gone.
+        // The current leader reports it, or else every replica, because the elected one may be
+        // gone.
         topic.partition(*index).is_some_and(|now| {
             now.leader.map_or(now.replicas.contains(&node), |leader| leader == node)
         })

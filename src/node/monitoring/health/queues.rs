@@ -12,7 +12,7 @@ use purlin_settings::group::DEAD_LETTER_TOPIC;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut queues = services.delivery.figures();
-    // These have no jobs, only a position.
+    // Redrive groups have no jobs, only a position.
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
     let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
         let item = |queue: &QueueFigures| {

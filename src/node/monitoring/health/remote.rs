@@ -20,7 +20,7 @@ const UPLOAD_LAG_MS_MAX: u64 = 300_000;
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut status = services.tiering.status();
     if services.metadata.image().state().bucket().is_cut_off(services.broker.node_id()) {
-        // It may have no partitions left that would report it.
+        // A node that is cut off from the bucket may lead no partition that would report it.
         status.problem =
             status.problem.or(services.catalog.shared.reach.get().map(|backlog| backlog.1));
     }
@@ -47,7 +47,7 @@ pub(super) fn held_retention(services: &Services) -> &'static str {
 }
 
 fn of_status(status: &Status) -> Vec<Finding> {
-    // An idle cluster has no upload that would report it.
+    // An idle cluster has no upload that would report an unusable bucket.
     let is_quiet = status.partitions.iter().all(|partition| partition.problem.is_none());
     let unwatched = status.unwatched.as_deref().filter(|_| is_quiet);
     let unusable = status.problem.as_deref().or(unwatched).map(|cause| {
@@ -138,14 +138,15 @@ fn unsaved_deletions(services: &Services) -> Option<Finding> {
     let now = services.reconciler.clock.now();
     let state = image.state();
     let grace_ms = image.tier_settings(services.node, &services.reconciler.statics()).grace_ms;
-    // The record precedes a topic's deletion, which can still fail.
+    // A receipt is written before its topic's deletion, which can still fail.
     let done = state
         .receipts()
         .iter()
         .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
     let mut all = Vec::from_iter(done.map(|(_, deletion)| deletion));
     all.retain(|deletion| matches!(deletion.coverage, Coverage::Unsaved(..)));
-    // For restores, the record stays as long as the objects do.
+    // A receipt stays for restores as long as the objects do, but is reported only during the grace
+    // period.
     all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
     let latest = all.iter().max_by_key(|deletion| deletion.at)?.lack()?;
     let others = match all.len() - 1 {

@@ -7,10 +7,11 @@ const WINDOW_MS: u64 = 5_000;
 const WINDOWS_TO_SLOW: u32 = 4;
 const WINDOWS_TO_RECOVER: u32 = 4;
 
-/// A disk that is slow only under load recovers once it has none, so each relapse doubles its wait.
+/// Each relapse doubles the windows needed to recover, up to this many times, because a disk that
+/// is slow only under load recovers once it has none.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A sync is slow from this part of `purlin.disk.timeout.ms` on.
+/// A sync counts as slow from `purlin.disk.timeout.ms` divided by this.
 const TIMEOUT_PARTS: u64 = 6;
 
 #[derive(Debug, Default)]

@@ -43,7 +43,7 @@ fn is_recovering(partition: &Partition, node: NodeId) -> bool {
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
     let unset = format!("raise it, or run `purlin cluster config unset {RATE}");
     let (subject, next) = match rate.origin {
-        // Nobody has set it, so there is no leftover to find.
+        // The default rate is not reported, because it is no forgotten setting.
         RateOrigin::Default => return None,
         RateOrigin::Move => (
             "the move's throttle",

@@ -27,7 +27,7 @@ const PING_MS_MAX: u64 = 4_000;
 #[derive(Debug)]
 pub(crate) struct Monitor(Mutex<Routes>);
 
-/// A peer, and the node that a ping to it goes through.
+/// A peer, and the relay through which it is pinged, if any.
 type Way = (NodeId, Option<NodeId>);
 
 impl Monitor {
@@ -60,7 +60,8 @@ impl Monitor {
         let mut due = Instant::now();
         loop {
             tokio::select! {
-                // Responses first, so that a busy process counts no false silence.
+                // Responses are handled first, so that a busy process does not count them as
+                // missing.
                 biased;
                 () = shutdown.wait() => return,
                 Some((way, pong)) = pings.next() => task.take(way, pong),
@@ -88,7 +89,7 @@ struct Task {
 struct Peer {
     address: String,
     incarnation: Option<IncarnationId>,
-    /// As the pool was last told.
+    /// The relay that was last set in the pool.
     via: Option<NodeId>,
 }
 

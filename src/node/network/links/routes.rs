@@ -1,7 +1,7 @@
 //! Decides which links are broken, and which peer relays around each. Pure: ticks and responses in.
 //!
-//! A node asks its peers about the nodes that it misses. A peer offers only what it has just heard
-//! from itself, so routes to a dead node vanish instead of growing.
+//! A node asks its peers about the nodes that it cannot reach. A peer offers to relay only to nodes
+//! that have just responded to it, so routes to a dead node vanish instead of growing.
 
 use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
@@ -17,7 +17,7 @@ const STEADY_PINGS: u32 = 4;
 /// Responses in a row before traffic returns to a link that was broken.
 const RETURN_PINGS: u32 = 20;
 
-/// The order of fields is the wire format, as for [`Pong`].
+/// A ping request. The order of fields is the wire format, as for [`Pong`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Ping {
     /// The nodes that the sender does not reach directly.
@@ -49,9 +49,9 @@ struct Peer {
     /// Ticks since the last response of either kind.
     unheard: u32,
     relay: Option<Relay>,
-    /// From its last response.
+    /// The nodes that the peer reaches through a relay, according to its last response.
     relayed: Vec<NodeId>,
-    /// Responses in a row which said that it cannot reach this node.
+    /// Responses in a row in which the peer said that it cannot reach this node.
     complaints: u32,
 }
 
@@ -70,7 +70,7 @@ impl Peer {
         self.relay.filter(|relay| relay.is_confirmed && relay.silent < UNREACHABLE_PINGS)
     }
 
-    /// The relays between this node and the peer, if others may rely on the way.
+    /// The number of relays on the route to the peer, if that route is stable enough to offer.
     fn offer(&self) -> Option<u8> {
         match self.relay {
             None => (self.steady >= STEADY_PINGS).then_some(0),
@@ -148,7 +148,7 @@ impl Routes {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.note(pong);
         (peer.silent, peer.steady) = (0, peer.steady.saturating_add(1));
-        // The wait before a return only protects a relay that works.
+        // A relay that does not work is dropped at once, without waiting for `RETURN_PINGS`.
         peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent >= SUSPECT_PINGS);
         for (node, peer) in self.peers.iter_mut().filter(|(node, _)| **node != from) {
             let offer = pong.offers.iter().find(|(offered, _)| offered == node);

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// What the background audit counts for the calls that open and close a partition.
+/// The bytes that the background audit charges against its rate for opening and closing a
+/// partition.
 const PARTITION_COST_BYTES: u64 = 256 * 1024;
 /// Milliseconds between two checks of the background audit's settings.
 const SETTINGS_CHECK_MS: u64 = 1_000;
@@ -37,7 +38,8 @@ impl Auditor {
         }
     }
 
-    /// `None` if the audit is off, or was turned off meanwhile.
+    /// Audits each partition that this node leads. Returns `None` if the audit is off, or was
+    /// turned off meanwhile.
     async fn pass(self: &Arc<Self>) -> Option<()> {
         self.rate()?;
         let pacer = |_| self.rate().map_or(Pace::Stop, Pace::Limited);

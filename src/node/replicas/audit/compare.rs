@@ -23,7 +23,7 @@ const BUSY_RETRY_MS: u64 = 50;
 /// How often the keys of a log are compared again because retention overtook the audit.
 const OVERTAKEN_MAX: u32 = 3;
 
-/// How an audit goes on.
+/// Whether an audit may continue, and how fast.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Pace {
     Stop,
@@ -32,7 +32,7 @@ pub(super) enum Pace {
     Unlimited,
 }
 
-/// Asked before every call, with the bytes that the leader has read.
+/// Gives the pace before every call, from the bytes that the leader has read so far.
 pub(super) type Pacer<'a> = &'a (dyn Fn(u64) -> Pace + Sync);
 
 /// The offsets to compare.
@@ -47,8 +47,9 @@ struct Scope {
 }
 
 impl Scope {
-    /// A cleaner works below its last stable offset, and all cleaners are paused. So no replica has
-    /// dropped a record because of one at or after the highest last stable offset.
+    /// Chooses the offsets from the replicas' positions. A cleaner works below its last stable
+    /// offset, and all cleaners are paused. So no replica has dropped a record because of one at or
+    /// after the highest last stable offset.
     fn of(leader: &Position, all: &[Position]) -> Self {
         let highest =
             |of: fn(&Position) -> Offset| all.iter().map(of).fold(of(leader), Offset::max);
@@ -63,6 +64,7 @@ impl Scope {
 
 /// Why a range has no result.
 enum Halt {
+    /// Retention has moved a replica's log start past the range's start, to this offset.
     Overtaken(Offset),
     /// The audit ends. [`Audit::obstacles`] has the reason.
     Abandoned,
@@ -121,7 +123,7 @@ pub(super) async fn run(
         audit.obstacles.push("a leader was elected at a risk, so the majority may be its copies; `purlin partition acknowledge-loss` accepts them".to_owned());
     }
     let result = if is_unconfirmed { result.unconfirmed() } else { result };
-    // The ranges that were not reached could change who is in the majority.
+    // An unfinished audit has no result, because the remaining ranges could change the majority.
     let result = is_finished.then_some(result);
     let close = |node: &NodeId| audit.close(*node, result.as_ref());
     join_all(decided.isr.iter().map(close)).await;
@@ -130,7 +132,7 @@ pub(super) async fn run(
 
 impl Audit<'_> {
     async fn compare(&mut self, followers: Vec<NodeId>) -> Result<(), Halt> {
-        // The leader's own session comes first, so that two audits never hold each other up.
+        // The leader opens its own session first, so that two audits never block each other.
         self.call_all(|_| Call::Open).await?;
         self.nodes.extend(followers);
         let opened = self.call_all(|_| Call::Open).await?.into_iter();
@@ -147,7 +149,8 @@ impl Audit<'_> {
         self.compare_keys(scope.start..scope.keys_end).await?;
         self.compare_batches(scope.keys_end..scope.end).await?;
         if self.has_met_compaction {
-            // No replica knows how far that log was compacted.
+            // No replica knows how far the copied log was compacted, so all of it is compared by
+            // key.
             self.compare_keys(scope.start..scope.end).await?;
         }
         Ok(())
@@ -188,7 +191,7 @@ impl Audit<'_> {
                 self.has_met_compaction = true;
                 return Ok(furthest(&views));
             }
-            // Only a difference that is stored counts, not one misreading.
+            // The range is read again, so that a single misread does not count as a difference.
             views = self.views(by_key, range).await?;
         }
         let furthest = furthest(&views);
@@ -264,7 +267,8 @@ impl Audit<'_> {
                     return Err(Halt::Abandoned);
                 }
             };
-            // Those that have responded only keep their sessions alive.
+            // Replicas that have responded get `Open` instead, which only keeps their sessions
+            // alive.
             let has_responded = |node: &NodeId| responses.iter().any(|(other, _)| other == node);
             let calls = self.nodes.iter().map(|node| {
                 let is_repeated = has_responded(node);

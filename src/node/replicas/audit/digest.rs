@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// What a record of a compacted log counts beyond its size, for the cost of hashing it alone.
+/// The bytes that a record of a compacted log is charged beyond its size, because it is hashed on
+/// its own.
 const RECORD_COST_BYTES: u64 = 1024;
 
 /// Reads batches from an offset on, up to about so many bytes.
@@ -47,8 +48,8 @@ fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
     })
 }
 
-/// Hashes about [`STEP_BYTES`] of batches that compaction has not touched, and returns the bytes
-/// too. Equal logs stop at the same offset, wherever their segments end.
+/// Hashes about [`STEP_BYTES`] of batches that compaction has not touched, and returns the digest
+/// and the bytes hashed. Equal logs stop at the same offset, wherever their segments end.
 pub(super) fn of_batches(read: Read<'_>, range: Range<Offset>) -> Result<(Digest, u64), Obstacle> {
     let mut hash = Context::new(&SHA256);
     let mut next = range.start;
@@ -167,7 +168,7 @@ impl KeyScan {
         (self.pass_from, self.next) = (self.overflow.take(), self.range.start);
     }
 
-    /// Returns the cost beyond the batch's stored size.
+    /// Adds a batch's keys to this pass, and returns the cost beyond the batch's stored size.
     fn add(&mut self, pass_from: u128, header: &BatchHeader, batch: &[u8]) -> u64 {
         // Like the cleaner, this takes no keys from a batch that it cannot decode.
         let Ok((records, count)) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX) else { return 0 };

@@ -8,7 +8,7 @@ use purlin_rpc::{Message, Reply, Service};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A call as it travels.
+/// A call on the wire, with the audit that it belongs to.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Addressed(pub(super) AuditId, pub(super) Call, pub(super) Reply<CallResult>);
 

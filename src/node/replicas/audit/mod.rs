@@ -51,7 +51,7 @@ pub(crate) struct Auditor {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) counts: Counts,
     requests: requests::Requests,
-    /// Bounded by the partitions of this node.
+    /// What audits found wrong, with at most one entry for each partition of this node.
     marks: Mutex<BTreeMap<PartitionId, Mark>>,
     last_number: AtomicU64,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Counts {
 pub(crate) enum Mark {
     /// The replicas differ, without a majority.
     Disputed,
-    /// It was told to copy its log again, at this monotonic time.
+    /// The replica was told to copy its log again, at this monotonic time.
     Outvoted { at_ms: i64 },
 }
 

@@ -12,7 +12,8 @@ impl Auditor {
         let partition = partition.ok_or_else(|| Obstacle::Unavailable("has no replica".into()));
         match call {
             Call::Open => {
-                // First, so that the position covers everything that the cleaner has done.
+                // The session is opened first, so that the position covers everything that the
+                // cleaner has done.
                 self.sessions.open(id)?;
                 partition?.audit(id.leader_epoch).position().map(Response::Opened)
             }
@@ -73,7 +74,7 @@ impl Auditor {
         let (is_compacted, bytes) = digest::shows_compaction(&read, step.from..step.upto)?;
         self.counts.bytes.add(bytes);
         if let Some(rate) = step.bytes_per_second {
-            // The next step waits for this one too.
+            // The pause after the next step covers these bytes too.
             self.sessions.charge(bytes, rate);
         }
         Ok(Response::Inspected { is_compacted })
@@ -96,7 +97,8 @@ impl Auditor {
             }
             Conclusion::Disputed => drop(self.lock_marks().insert(partition_id, Mark::Disputed)),
             Conclusion::Outvoted => {
-                // Under another leader, the majority may be gone.
+                // The leader epoch is checked, because under another leader the majority may be
+                // gone.
                 partition.audit(id.leader_epoch).position()?;
                 let at_ms = self.reconciler.clock.monotonic_ms();
                 self.lock_marks().insert(partition_id, Mark::Outvoted { at_ms });

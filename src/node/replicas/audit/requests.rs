@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// Milliseconds without a request after which such an audit is abandoned.
+/// Milliseconds without a poll after which a requested audit is abandoned.
 const ABANDONED_MS: i64 = 10_000;
 
 /// The running audits, by partition and the command's token.
@@ -79,7 +79,8 @@ impl Auditor {
         }
     }
 
-    /// `None` while too many audits run.
+    /// Returns the audit's progress, and starts the audit if needed. `None` while too many audits
+    /// run.
     fn find_or_start(
         self: &Arc<Self>,
         key: Key,
@@ -109,7 +110,7 @@ impl Auditor {
             let Some(outcome) = this.audit(key.0, true, &pacer).await else {
                 return drop(sender.send(Reply::NotLeader));
             };
-            // Checksums of downloads would delay Raft.
+            // This runs on another runtime, because checksumming downloads here would delay Raft.
             let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
             let _inside = runtime.enter();
             spawn::spawn("requested audit", async move {

@@ -1,4 +1,5 @@
-//! The audits that this node's replicas take part in, and their exclusion with the cleaner.
+//! The audits that this node's replicas take part in, which exclude the cleaner from their
+//! partitions.
 //!
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
 //! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
@@ -19,7 +20,7 @@ use std::sync::Arc;
 /// Milliseconds after its last attempt for which a waiting cleaner goes before the next audit.
 const CLEANER_CLAIM_MS: i64 = 5_000;
 
-/// At most one audit per partition.
+/// The open audit sessions, at most one for each partition.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
@@ -40,10 +41,10 @@ struct State {
 #[derive(Debug)]
 struct Session {
     id: AuditId,
-    /// Since when the cleaner has been waiting for it.
+    /// Since when the cleaner has been waiting for this audit.
     awaited_since_ms: Option<i64>,
     expires_at_ms: i64,
-    /// Its share of the keys, once it scans keys.
+    /// The number of keys that this audit may hold. It is zero until it scans keys.
     keys_max: usize,
     scan: Option<(u32, KeyScan)>,
 }

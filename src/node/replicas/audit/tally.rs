@@ -25,8 +25,8 @@ pub(super) enum TallyResult {
 }
 
 impl TallyResult {
-    /// For a partition whose leader was elected at a risk. The majority may consist of that leader
-    /// and its copies, so it outvotes nobody.
+    /// Adjusts the result for a partition whose leader was elected at the risk of losing records.
+    /// The majority may consist of that leader and its copies, so it outvotes nobody.
     pub(super) fn unconfirmed(self) -> Self {
         match self {
             Self::Minority(_, range) => Self::NoMajority(range),
@@ -67,8 +67,9 @@ impl Tally {
         winner
     }
 
-    /// `compared` are the replicas that took part to the end. A majority must be among them, and
-    /// must have won every range: otherwise each replica may hold the only good copy of something.
+    /// The overall result. `compared` are the replicas that took part to the end. A majority must
+    /// be among them, and must have won every range: otherwise each replica may hold the only good
+    /// copy of something.
     pub(super) fn result(&self, compared: &[NodeId]) -> TallyResult {
         let Some(range) = self.differing.clone() else { return TallyResult::Equal };
         let unblemished = compared.iter().filter(|node| !self.outvoted.contains(node)).count();

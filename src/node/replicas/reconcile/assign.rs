@@ -17,14 +17,14 @@ use std::sync::Arc;
 
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
-        // Another broker's defaults apply here too, if they keep more.
+        // Another broker's defaults apply here too, if they retain more data.
         let everywhere = delta.configs.iter().any(|of| !matches!(of, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
             everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
         // A deleted topic may have had the last list of throttled replicas.
         let deletes = delta.topics.values().any(|change| matches!(change, TopicChange::Deleted(_)));
-        // A move starts after its throttle is set.
+        // A changed topic may have started a move whose throttle was set earlier.
         let is_throttled = |topic: &Topic| !image.state().move_throttles(topic).is_empty();
         let may_move =
             delta.topics.keys().filter_map(|id| image.topic_by_id(*id)).any(is_throttled);
@@ -120,13 +120,15 @@ impl<F: Fetchers> Reconciler<F> {
                 elr: decided.elr.iter().copied().collect_tree(),
             },
         );
-        // The registration came after all that an earlier process has heard of, and written.
+        // This process registered after every epoch that an earlier one could have seen or written,
+        // so later epochs in the log are not trusted.
         partition.integrity().distrust_epochs_after(decided.leader_epoch);
         let electing = decided.leader.is_none() && decided.replicas.len() > 1;
         let in_sync = decided.isr.contains(&self.node);
         self.controller_requests.evidence.assigned((topic.id, index), in_sync, electing);
         if decided.offline.contains(&self.node) {
-            // A retried failure report can overtake the one that the replica works again.
+            // The loss is reported again, because a retried failure report can overtake the report
+            // that the replica works again.
             self.controller_requests.lost((topic.id, index));
         }
         let leader = decided.leader.filter(|leader| *leader != self.node);
@@ -138,7 +140,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Takes a peer's word that it stops. The image is asked for under the lock, so that it is no
+    /// Notes that a peer has announced its stop. The image is read under the lock, so that it is no
     /// older than the assignments.
     pub(crate) fn note_stop(
         &self,
@@ -161,8 +163,8 @@ impl<F: Fetchers> Reconciler<F> {
         partition.handover().set_in_minority(is_in_minority);
     }
 
-    /// The minimum of in-sync replicas is the group's, never this node's own: what may lead is
-    /// worked out with it.
+    /// A replica's settings. The minimum ISR size comes from the metadata, never from this node's
+    /// settings, because the controller uses it to decide who may lead.
     pub(super) fn settings(
         &self,
         image: &Image,
@@ -183,7 +185,7 @@ impl<F: Fetchers> Reconciler<F> {
         let statics = self.statics();
         let producer_expiration_ms =
             image.in_force(None, self.node, &statics, |all| PRODUCER_ID_EXPIRATION_MS.get(all));
-        // Definitions keep these above zero.
+        // The settings' definitions keep these values above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {
             segment_bytes: size(values.segment_bytes),

@@ -61,21 +61,22 @@ impl<F: Fetchers> Reconciler<F> {
     /// Moves the recovery points to the flushed offsets, and writes them.
     pub(crate) fn checkpoint(&self) {
         let partitions = self.table.all();
-        // First, so that the sync covers what the recovery checkpoints describe.
+        // The recovery points advance first, so that the sync covers what the checkpoints describe.
         partitions.iter().for_each(|partition| partition.checkpoints().advance_recovery_point());
-        // It logs its error, and holds back the recovery points of the logs that it concerns.
+        // This logs its own error, and holds back the recovery points of the affected logs.
         let _ = self.shared.checkpoint_wal();
         partitions.iter().for_each(|partition| partition.checkpoints().record_recovery_point());
         self.write_checkpoints();
     }
 
-    /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
+    /// Replaces the checkpoint files with the current offsets. When that fails, they stay as they
+    /// are.
     pub(crate) fn write_checkpoints(&self) {
         self.write_capped(false);
     }
 
-    /// As [`Self::write_checkpoints`], before a truncation. After a failover many logs truncate
-    /// their uncommitted records, so no log's are promised: one write then serves them all.
+    /// As [`Self::write_checkpoints`], before a truncation. Every recovery point is capped at its
+    /// high watermark, so that one write serves all the logs that truncate after a failover.
     pub(crate) fn write_checkpoints_for_truncation(&self) {
         self.write_capped(true);
     }
@@ -85,7 +86,7 @@ impl<F: Fetchers> Reconciler<F> {
         let mut found = BTreeMap::new();
         let mut capped = Vec::new();
         for partition in self.table.all() {
-            // One that was deleted meanwhile has nothing to be remembered.
+            // A partition that was deleted meanwhile has no checkpoint.
             let Some(mut checkpoint) = partition.checkpoints().checkpoint() else { continue };
             if committed_only && checkpoint.high_watermark < checkpoint.flushed {
                 checkpoint.flushed = checkpoint.high_watermark;
@@ -105,7 +106,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Replaces the checkpoint files. What did not open keeps what they said of it.
+    /// Replaces the checkpoint files. Partitions that did not open keep their previous rows.
     pub(crate) fn save_checkpoints(
         &self,
         found: &BTreeMap<TopicPartition, Checkpoint>,
@@ -130,7 +131,7 @@ impl<F: Fetchers> Reconciler<F> {
         write(RECOVERY_POINT, |row| row.flushed)?;
         write(HIGH_WATERMARK, |row| row.high_watermark)?;
         write(LOG_START, |row| row.log_start)?;
-        // Most nodes have nothing to say here, and then need no file.
+        // The file is not created on a node that has compacted nothing.
         let unused = known.values().all(|row| row.compacted.is_none());
         if unused && matches!(self.disk.exists(&self.logs_dir.join(COMPACTED)), Ok(false)) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! `clean-stop`: where the logs ended that a run could vouch for when it stopped (decision 010).
+//! `clean-stop`: the end offsets of the logs that were known to be complete when the node stopped
+//! (decision 010).
 //!
 //! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
 //! the same run. A copy of a running node has neither.
@@ -15,7 +16,8 @@ const FILE: &str = "clean-stop";
 /// The file's content. The order of fields is a format.
 #[derive(Debug, Serialize, Deserialize)]
 struct CleanStop {
-    /// A forced recovery changes the cluster id. Its ELRs prove nothing about a survivor.
+    /// The cluster and registration that wrote the file. A forced recovery changes the cluster id,
+    /// and the new cluster's ELRs prove nothing about a survivor.
     run: (ClusterId, BrokerEpoch),
     ends: Vec<((TopicId, PartitionIndex), Offset)>,
     /// The peers that may stop, or have stopped, by plan.
@@ -23,8 +25,8 @@ struct CleanStop {
 }
 
 impl<F: Fetchers> Reconciler<F> {
-    /// Follows the last checkpoint of the closed logs. A run that never registered has changed no
-    /// log, and leaves the record of the one before it.
+    /// Writes the file, after the last checkpoint of the closed logs. A run that never registered
+    /// has changed no log, and keeps the previous run's file.
     pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };

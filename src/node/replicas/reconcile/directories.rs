@@ -26,12 +26,12 @@ const STRAY: &str = "stray";
 /// The directories that belong to no replica of this node any more.
 #[derive(Debug)]
 pub(crate) struct Removal {
-    /// Removes them in the background: what the metadata decides next must not wait for that. The
-    /// next start goes on with what is left.
+    /// Removes directories in the background, so that later metadata changes need not wait. The
+    /// next start removes what is left.
     chores: Arc<Chores<PathBuf>>,
     /// Whether [`Reconciler::remove_moved`] may find something.
     is_due: AtomicBool,
-    /// The strays that it last found and kept.
+    /// The stray directories that `remove_moved` last found and kept.
     strays: Mutex<Vec<PathBuf>>,
 }
 
@@ -75,7 +75,8 @@ fn is_deleted(image: &Image, id: TopicId) -> bool {
     image.state().was_deleted(id) && !Mutant::DeletionsIgnored.is_active()
 }
 
-/// `is_old` says that the directory is from before the metadata recorded elections that lost data.
+/// Decides what becomes of a directory. `is_old` says that it is from before the metadata recorded
+/// elections that lost data.
 fn leftover(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Leftover {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
@@ -107,7 +108,8 @@ impl<F: Fetchers> Reconciler<F> {
             return Ok(false);
         }
         let checks = !Mutant::CheckpointsTrusted.is_active();
-        // It may be of an older topic of this name. With peers, nothing has to be guessed.
+        // A directory without a readable id may be of an older topic of this name. If peers have a
+        // copy, it is set aside instead of being guessed at.
         let unnamed = || {
             let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
             let is_known = self.shared.has_durable_offsets(topic.id, dir);
@@ -147,7 +149,8 @@ impl<F: Fetchers> Reconciler<F> {
         Ok(false)
     }
 
-    /// False for what a crash leaves of a new log, whose topic id is written last.
+    /// Whether a directory has a non-empty segment. It is false for what a crash leaves of a new
+    /// log, whose topic id is written last.
     fn has_records(&self, dir: &Path) -> io::Result<bool> {
         for entry in self.disk.list(dir)?.iter().filter(|entry| entry.name.ends_with(".log")) {
             if self.disk.open(&dir.join(&entry.name), OpenMode::Read)?.len()? > 0 {
@@ -294,7 +297,8 @@ impl<F: Fetchers> Reconciler<F> {
                 "removing replicas that moved to other nodes or were deleted"
             );
             self.sync_names();
-            // First, or a replica without its directory would look lost.
+            // The flushed offsets are dropped first, or a replica without its directory would look
+            // lost.
             let stays =
                 |topic, index| !moved.contains(&(topic, index)) && !is_deleted(image, topic);
             if let Err(error) = self.shared.sync_durable_offsets(stays) {

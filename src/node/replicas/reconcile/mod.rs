@@ -1,8 +1,8 @@
 //! Makes this node's partitions what the metadata says they are.
 //!
-//! The only place where `metadata` and `partition` meet. Takes each image with what changed in
-//! it, and opens, assigns, configures and deletes; all of it synchronous, for a thread that may
-//! wait for the disk, but for what is left of deleted partitions.
+//! The reconciler takes each metadata image with its delta, and opens, assigns, configures and
+//! deletes partitions. It runs synchronously, on a thread that may wait for the disk. Only the
+//! directories of deleted partitions are removed in the background.
 //!
 //! Invariants:
 //! - A directory is served only under the topic id that it was made for, and the checkpoint files,
@@ -52,7 +52,7 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, TryLockError};
 
-/// What the reconciler works with.
+/// Opens, assigns, configures and deletes this node's partitions.
 #[derive(Debug)]
 pub(crate) struct Reconciler<F = Manager> {
     pub(crate) core: Arc<Core>,
@@ -63,18 +63,18 @@ pub(crate) struct Reconciler<F = Manager> {
     pub(crate) flusher: Flusher,
     pub(crate) shared: Arc<Shared>,
     pub(crate) notices: Arc<dyn Notices>,
-    /// Where directories of deleted partitions go.
+    /// Removes the directories of deleted partitions.
     pub(crate) removal: directories::Removal,
     /// Where replicas that cannot be opened are reported.
     pub(crate) controller_requests: Arc<ControllerRequests>,
-    /// Who copies from the leaders.
+    /// The fetchers that copy from the leaders.
     pub(crate) fetchers: Arc<F>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
     pub(crate) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) departures: Mutex<Departures>,
-    /// Held by whoever opens or deletes, so that no directory is opened twice.
-    /// Its poison rules out a clean stop, because a change may be half done.
+    /// Held while partitions are opened or deleted, so that no directory is opened twice. If it is
+    /// poisoned, the stop cannot be clean, because a change may be half done.
     pub(crate) turn: std::sync::Mutex<Deferred>,
 }
 
@@ -89,9 +89,10 @@ impl<F> Deref for Reconciler<F> {
 /// Work that waits for current metadata.
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
-    /// The stored partitions are not open yet; whether the previous run stopped cleanly.
+    /// Set while the stored partitions are not open yet, to whether the previous run stopped
+    /// cleanly.
     start: Option<bool>,
-    /// Changes were skipped.
+    /// Whether deltas were skipped, so that the whole image must be applied.
     changes: bool,
     /// The logs are about to be closed.
     is_stopping: bool,
@@ -142,7 +143,7 @@ impl<F: Fetchers> Reconciler<F> {
         image.broker(self.node).is_some_and(|broker| broker.incarnation == self.incarnation)
     }
 
-    /// Takes one image with what changed in it.
+    /// Applies one image and its delta to the partitions.
     pub(crate) fn apply(&self, image: &Image, delta: &Delta) {
         let mut deferred = self.take_turn();
         if !self.is_current(image) || deferred.is_stopping {
@@ -195,13 +196,14 @@ impl<F: Fetchers> Reconciler<F> {
             .iter()
             .map(|one| (one.topic_id(), one.topic_partition().partition))
             .collect_tree();
-        // Names are free again before a new topic takes one of them.
+        // The directories are renamed before a new topic can take one of their names.
         let doomed: Vec<PathBuf> =
             doomed.iter().filter_map(|partition| self.set_aside(partition)).collect();
         if !doomed.is_empty() {
             self.sync_names();
-            // Before a new topic of an old name takes its first record: after a crash it would
-            // begin where the old one was truncated, and what was acknowledged below would be gone.
+            // This must precede the first record of a new topic with an old name. Otherwise, after
+            // a crash, it would start at the old topic's log start, and lose the acknowledged
+            // records below it.
             self.write_checkpoints();
             // A replica that is assigned here again starts empty, and has lost nothing.
             let stays = |topic, index| !removed.contains(&(topic, index));
@@ -214,7 +216,7 @@ impl<F: Fetchers> Reconciler<F> {
         for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
             self.fetchers.set_address(broker.id, &broker.rpc);
             if broker.id == self.node {
-                // A leader counts nothing that is said with an older registration.
+                // A leader does not count a follower's progress under an older broker epoch.
                 self.fetchers.set_broker_epoch(broker.epoch);
             }
         }

@@ -72,9 +72,9 @@ impl<F: Fetchers> Reconciler<F> {
         self.restore_promised();
         self.checkpoints.suspend(false);
         self.enable_checked_file(image);
-        // Before anything is appended: a recovery point above what recovery left would vouch for
-        // bytes that are written only now, and rows of a topic that went meanwhile would be taken
-        // for those of the next one of its name.
+        // This must precede any append. A recovery point above the recovered log end would vouch
+        // for bytes that are written only now, and a deleted topic's rows would be taken for those
+        // of the next topic of its name.
         self.write_checkpoints();
         if count > 0 {
             purlin_base::info!(partitions = count, clean_shutdown, "opened the partitions");
@@ -153,8 +153,8 @@ impl<F: Fetchers> Reconciler<F> {
         });
     }
 
-    /// Tries again to open what did not open before. The image is asked for once nobody else opens
-    /// or deletes: an older one could bring a deleted topic back.
+    /// Retries the partitions that did not open. The image is read under the lock, because an older
+    /// one could bring a deleted topic back.
     pub(crate) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
         let _turn = self.take_turn();
         let image = &*image();
@@ -189,8 +189,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Whether a replica is stopped although its disk works: by its own account, or because its
-    /// directory was removed and peers can refill it.
+    /// Whether a stopped replica can be opened again: it says so itself, or its directory was
+    /// removed and peers can refill it.
     pub(crate) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
         let name = partition.topic_partition();
         let is_gone = || {
@@ -232,8 +232,8 @@ impl<F: Fetchers> Reconciler<F> {
         moment: Moment,
     ) {
         let name = TopicPartition::new(topic.name.clone(), index);
-        // Noted first, so that even a panic leaves it to be tried again.
-        // A second attempt keeps the checkpoints of the first.
+        // The partition is noted as failed first, so that it is retried even after a panic. A
+        // second attempt keeps the checkpoints of the first.
         let unopened = Unopened { name: name.clone(), known, has_failed: false };
         let known = self.failed().entry((topic.id, index)).or_insert(unopened).known;
         match self.try_open(image, topic, &name, known, moment) {

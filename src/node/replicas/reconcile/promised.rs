@@ -34,7 +34,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Must precede the first assignment of the open replicas.
+    /// Reads the file back. This must precede the first assignment of the open replicas.
     pub(super) fn restore_promised(&self) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
         let rows = bytes.and_then(|bytes| checked::decode::<Rows>(&bytes));

@@ -61,7 +61,8 @@ impl<'a> Remembered<'a> {
             return text;
         }
         if let Some(checked) = &self.checked {
-            // The file is written first, so a row that only the text files have is outdated.
+            // The checksummed file is written first, so a row that only the text files have is
+            // outdated.
             return checked.rows.get(name).copied().unwrap_or_default();
         }
         let lower = text.flushed.into_iter().chain(text.high_watermark).min();
@@ -75,7 +76,7 @@ impl<'a> Remembered<'a> {
         }
     }
 
-    /// The log start never passes the high watermark.
+    /// The checkpointed log start, unless it is above the high watermark, which cannot be right.
     fn plausible_log_start(&self, name: &TopicPartition) -> Option<Offset> {
         let start = self.log_start.get(name)?;
         let high_watermark = self.high_watermark.get(name);
@@ -89,8 +90,8 @@ impl<'a> Remembered<'a> {
         Some(*start)
     }
 
-    /// A log's first leader epoch begins at its start. A log without epochs is empty, and starts at
-    /// its high watermark.
+    /// Checks a log start against a second file. A log's first leader epoch begins at its start. A
+    /// log without epochs is empty, and starts at its high watermark.
     fn confirm_log_start(&self, name: &TopicPartition, start: Offset) -> Option<Offset> {
         if start == Offset::ZERO {
             return Some(start);

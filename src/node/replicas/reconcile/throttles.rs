@@ -45,7 +45,7 @@ pub(crate) struct Throttles {
 }
 
 impl Throttles {
-    /// Visits every topic.
+    /// Resolves the rates from the metadata and the node's settings. It visits every topic.
     pub(crate) fn new(image: &Image, node: NodeId, statics: &StaticConfigs) -> Self {
         let rate = |bytes: u64, origin| CopyRate { bytes_per_second: bytes.max(1), origin };
         let default = rate(RATE.default(), RateOrigin::Default);

@@ -24,7 +24,7 @@ type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
 /// Keeps the file current, looking only at the partitions that are active.
 #[derive(Debug, Default)]
 pub(crate) struct WatermarkFile {
-    /// `None` until all partitions were looked at.
+    /// The current rows. `None` until all partitions were read once.
     rows: Option<Watermarks>,
     is_outdated: bool,
 }
