@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A cause, in words for the operator. Whoever gets one reports it, and may try again.
+/// The cause of a failure, as text for the operator. Callers report it, and may try again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Error(pub(super) String);
 

@@ -26,12 +26,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A source that has returned takes writes until the next attempt.
+/// The pause between attempts to fence. It is short, because a source that has returned accepts
+/// writes until the next attempt.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 const MISSING: &str = "the topic is deleted there, or hidden from the mirror's user";
 const NAMED_TOPICS_MAX: usize = 3;
 
-/// What a look at the source shows of one topic.
+/// The state in which a check of the source finds one topic.
 #[derive(Debug, Clone)]
 enum Seen {
     Unreachable,
@@ -43,7 +44,7 @@ enum Seen {
     Unfenceable(String),
 }
 
-/// `None` once there is nothing left to fence or to report.
+/// The fence's next state, or `None` once there is nothing left to fence or to report.
 fn next(fence: &Fence, seen: Seen) -> Option<Fence> {
     Some(match (fence, seen) {
         (_, Seen::Recreated) | (Fence::Done | Fence::Withheld, Seen::Missing) => return None,
@@ -62,7 +63,8 @@ fn is_cut_over(link: &Link) -> bool {
     matches!(link.phase, Phase::Ending | Phase::Open)
 }
 
-/// Decides about the source of the `chosen` topics, or of all. Precedes their failover.
+/// Decides and commits whether to fence the source of the `chosen` topics, or of all topics. Call
+/// it before their failover.
 pub(super) async fn order(
     task: &Task,
     chosen: Option<&[TopicId]>,
@@ -91,7 +93,8 @@ pub(super) async fn order(
     task.commit(Step::OrderFences(topics, fence)).await
 }
 
-/// A source that refuses the login is not lost. One without a quorum is.
+/// Whether the source is unreachable or has no quorum. A source that refuses the login does not
+/// count as lost.
 async fn is_lost(mirror: &Mirror) -> bool {
     match reach(mirror).await {
         Ok(Some(source)) => {
@@ -102,7 +105,7 @@ async fn is_lost(mirror: &Mirror) -> bool {
     }
 }
 
-/// `None` if nothing responds, or another cluster does.
+/// Connects to the source. Returns `None` if nothing responds, or another cluster does.
 async fn reach(mirror: &Mirror) -> Result<Option<Source>> {
     match source::connect(&mirror.settings).await? {
         Ok(cluster) => Ok(Source::over(cluster, &mirror.settings)?.expecting(&mirror.source).ok()),
@@ -119,7 +122,7 @@ struct Row<'a> {
     fence: &'a Fence,
 }
 
-/// Leaves out the orders whose failover was never committed.
+/// The topics that have a fence, except those whose failover was never committed.
 fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
     let mirrors = image.state().mirrors();
     mirrors.fences().filter_map(move |(id, fence)| {
@@ -132,7 +135,8 @@ fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
     })
 }
 
-/// Carries out the mirror's orders, and follows what becomes of them. It runs on the controller.
+/// Fences the source where that is ordered, and keeps the state of each fence current. It runs on
+/// the controller.
 pub(super) async fn pursue(task: &Task) {
     let mut connected = None;
     let mut failing_since = None;
@@ -174,14 +178,14 @@ pub(super) async fn pursue(task: &Task) {
             .filter(|(_, from, to)| to.as_ref() != Some(from))
             .collect();
         if !changes.is_empty() {
-            // If this fails, the next look finds the same.
+            // If the commit fails, the next iteration finds the same changes.
             let _ = task.commit(Step::AdvanceFences(changes)).await;
         }
         sleep(if is_urgent { ATTEMPT_PAUSE } else { ROUND_INTERVAL }).await;
     }
 }
 
-/// Looks at each row's topic, and fences those that are due.
+/// Checks each row's topic at the source, and fences those whose fence is ordered or has failed.
 async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<Seen>> {
     // A node without a quorum may not know of a fence.
     source.session().all_topics().await?;
@@ -225,7 +229,8 @@ async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Se
     let to = task.node.image().cluster_id().to_string();
     let request = site::Request::Fence { topics: topics.clone(), to: to.clone() };
     let reply = match source.ask::<IgnoredAny>(&task.name, Command::Site(request)).await {
-        // That release refuses writes too, but does not report it.
+        // An older release lacks this request. `Move` also makes it refuse writes, but it does not
+        // report that as a fence.
         Err(Error(cause)) if cause.contains(site::UNKNOWN_REQUEST) => {
             source.ask(&task.name, Command::Move { topics, to: Some(to) }).await?
         }
@@ -238,7 +243,7 @@ async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Se
     Ok(Seen::ReadOnly)
 }
 
-/// One sentence for each mirror and state.
+/// Describes the fences in one sentence for each mirror and state.
 fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
     let mut groups = BTreeMap::new();
     for Row { mirror, topic, link, fence } in rows(image) {
@@ -266,13 +271,14 @@ fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
     sentences.collect()
 }
 
-/// For the mirror's description.
+/// The sentences about this mirror's fences, for `purlin mirror describe`.
 pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
     let own = sentences(image).into_iter().filter(|(mirror, ..)| *mirror == name);
     own.map(|(.., text)| text).collect()
 }
 
-/// While a mirror still copies other topics, a command without `--topic` would cut those over too.
+/// The operator's next step for a fence. It includes `--topic` while the mirror still copies other
+/// topics, which the command would otherwise cut over too.
 fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
     let failover =
         format!("purlin mirror failover {name}{}", if is_cut_over { "" } else { " --topic TOPIC" });
@@ -294,7 +300,7 @@ fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
     }
 }
 
-/// Items of findings.
+/// The fences of all mirrors, as lines for the health findings.
 #[derive(Default)]
 pub struct Fences {
     pub imposed: Vec<String>,

@@ -1,4 +1,5 @@
-//! Checks, before a failback, that two clusters hold the same records up to their fork.
+//! Checks, before a failback, that two clusters hold the same records up to their fork, the offset
+//! at which the cut-over ended the copy.
 
 use super::api::Settings;
 use super::records::batches;
@@ -8,8 +9,8 @@ use purlin_client_core::Cluster;
 use purlin_replication::partition::Isolation;
 use std::sync::Arc;
 
-/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far as
-/// they still have them.
+/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far
+/// as they still have them.
 pub async fn share_history(
     clusters: [&Arc<Cluster>; 2],
     topic: &str,

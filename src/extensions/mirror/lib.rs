@@ -1,8 +1,14 @@
 //! Keeps topics as copies of those of another cluster, at the same offsets.
 //!
-//! On each node, a `copier` fetches for the partitions that it leads, by the rules of `follower`. On
-//! the controller, a `director` copies everything else, and takes topics through a cut-over. Both
-//! start from the metadata, so any node can take over at any step (decision 090).
+//! On each node, a `copier` fetches for the partitions that it leads, by the rules of `follower`.
+//! On the controller, a `director` copies everything else in periodic rounds, and takes topics
+//! through a cut-over. Both start from the metadata, so any node can take over at any step
+//! (decision 090).
+//!
+//! A cut-over ends the copy and makes the topic writable: a promotion is a planned one, and a
+//! failover an unplanned one. The offset at which a partition's copy ended is its fork. An item is
+//! one thing to carry over, such as a topic, a group or an ACL, and a gap is an item that is left
+//! out or behind.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -16,9 +22,10 @@
 //! | [`commands`], [`peers`], `supervisor` | The entry points |
 //!
 //! Invariants:
-//! - Records are appended, and the log start is raised, only while the source continues the copy.
+//! - Records are appended, and the log start is raised, only while the source's log is known to
+//!   continue the copied one.
 //! - A planned step succeeds only if each of the `items` is equal, noted or waived.
-//! - A source's login leaves the metadata only towards that source.
+//! - The stored login for a source is sent only to that source.
 
 pub mod api;
 pub mod commands;

@@ -13,15 +13,16 @@ pub type TopicOffsets = BTreeMap<String, Vec<Offset>>;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// On a former source: the [`Truncation`] of each topic in a failback.
+    /// Asks a former source for the [`Truncation`] that a failback would apply to each topic.
     Truncations(Split),
-    /// By topic, its [`Size`] from these offsets on. A partition without an offset counts in full.
+    /// Asks for each topic's [`Size`] from these offsets on. A partition without an offset counts
+    /// in full.
     Sizes(TopicOffsets),
-    /// On a source: refuses writes, because the topics have failed over `to` that cluster.
+    /// Makes a source refuse writes, because the topics have failed over `to` that cluster.
     Fence { topics: Vec<TopicId>, to: String },
 }
 
-/// Where the histories of two sites part.
+/// The offsets at which the logs of two sites diverge.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Split {
     /// By the topic's id at the old source, where each partition's copy ended.
@@ -40,15 +41,16 @@ pub struct Truncation {
     pub ends: Vec<Offset>,
     /// The partitions that keep none of their records.
     pub afresh: Vec<i32>,
-    /// It is deleted and created again. Only an older cluster that cannot truncate it says so.
+    /// Whether the topic is deleted and created again. Only an older cluster that cannot truncate
+    /// it sets this.
     pub is_replaced: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Size {
-    /// Offsets, so it includes markers and what compaction removed.
+    /// The number of offsets, which includes markers and records that compaction removed.
     pub records: u64,
-    /// Of one replica, in both tiers.
+    /// The size of one replica, in the local and the remote tier.
     pub bytes: u64,
 }
 
@@ -62,7 +64,7 @@ impl Size {
 }
 
 impl Request {
-    /// Its name in the audit log, if it changes anything.
+    /// The request's name in the audit log, if it changes anything.
     pub(super) fn change(&self) -> Option<&'static str> {
         matches!(self, Self::Fence { .. }).then_some("FenceMirrorSource")
     }

@@ -25,11 +25,13 @@ pub(super) fn label(image: &Image, (topic, index): PartitionId) -> String {
     format!("{}-{index}", image.topic_by_id(topic).map_or("?", |topic| topic.name.as_str()))
 }
 
+/// Why the partition's copy is stopped, if it is.
 pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String> {
     task.node.image().state().mirrors().link(topic)?.checkpoints.get(&index)?.stopped.clone()
 }
 
-/// Without what this node reported in an earlier role.
+/// This node's board, without what the node reported in an earlier leader epoch or as a former
+/// controller.
 pub(super) fn local(task: &Task) -> Board {
     let mut board = task.board(|board| board.clone());
     let image = task.node.image();
@@ -44,7 +46,7 @@ pub(super) fn local(task: &Task) -> Board {
     board
 }
 
-/// The boards of all nodes that respond.
+/// Merges the boards of all nodes that respond.
 pub(super) async fn gather(task: &Task) -> Board {
     let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
     let mut all = Board::default();
@@ -151,7 +153,7 @@ impl View<'_> {
     }
 }
 
-/// Each cause once, with the first partition that has it.
+/// Lists each distinct problem once, with the first partition that has it.
 fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
     let mut by_cause = BTreeMap::new();
     for topic in topics {
@@ -175,7 +177,7 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
     Ok(found)
 }
 
-/// The scope applies to the list of items.
+/// Describes the mirror. `scope` narrows only the list of items.
 pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
     let board = gather(task).await;
@@ -220,7 +222,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
     })
 }
 
-/// Without partitions.
+/// Describes every mirror, without the rows of its partitions.
 pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
     let tasks: Vec<_> =
         node.image().state().mirrors().all().map(|(name, _)| Task::new(node, name)).collect();
@@ -232,16 +234,18 @@ pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
     all
 }
 
-/// What one node knows without a call. The lists are items of findings.
+/// The state of all mirrors, as far as one node knows it without asking others. The lists of text
+/// are lines for the health findings.
 #[derive(Default)]
 pub struct Overview {
-    /// By mirror and topic.
+    /// The lag, by mirror and topic.
     pub lags: BTreeMap<[String; 2], Lag>,
     pub bytes: Vec<([String; 1], u64)>,
     pub stopped: Vec<String>,
     pub failing: Vec<String>,
     pub lagging: Vec<String>,
     pub incomplete: Vec<String>,
+    /// The partitions whose source was written after their promotion.
     pub written: Vec<String>,
 }
 

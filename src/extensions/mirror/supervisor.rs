@@ -27,7 +27,8 @@ impl Node {
         })
     }
 
-    /// Keeps the threads running that the metadata asks for. One whose settings change starts again.
+    /// Runs the copier and director threads that the metadata calls for, and restarts a thread when
+    /// its mirror's settings change.
     pub async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let mut running: Vec<(_, oneshot::Receiver<()>)> = Vec::new();
         loop {

@@ -1,8 +1,8 @@
 //! The one list of what a mirror has to carry over, and the result of checking it. This module does
 //! no I/O.
 //!
-//! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that could
-//! not be listed.
+//! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that
+//! could not be listed.
 
 use super::{State, TopicRow};
 use crate::limits::FAILING_MS;
@@ -12,18 +12,19 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Items that a reply lists, beside the equal ones that it only counts.
+/// The most items that a reply lists. Equal items are only counted.
 const ITEMS_MAX: usize = 1_000;
 
 /// The lag from which a topic counts as behind.
 const BEHIND_SECONDS: f64 = 2.0;
-/// Gaps that a refusal spells out.
+/// The most gaps that a refusal names.
 const NAMED_MAX: usize = 10;
 
 /// Stands between the gaps of a refusal, which is stored and sent as one line.
 pub const GAP_SEPARATOR: &str = " | ";
 
-/// Its cause holds no value: whoever may list ACLs can tell whether there is an authorizer.
+/// The one setting whose cause is not hidden, because whoever may list ACLs can already tell
+/// whether there is an authorizer.
 pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
 const KINDS: [&str; 11] = [
@@ -40,16 +41,17 @@ const KINDS: [&str; 11] = [
     "setting",
 ];
 
-/// In the order in which a list shows them.
+/// How an item compares with the source. The variants are ordered worst first, as a list shows
+/// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemState {
-    /// It stays a gap until the operator acts.
+    /// The item is not copied, and stays a gap until the operator acts.
     LeftOut,
     /// The mirror closes this gap by itself.
     Behind,
     Waived,
-    /// It differs on purpose, and holds nothing up.
+    /// The item differs on purpose, and does not block a cut-over.
     Noted,
     Equal,
 }
@@ -58,9 +60,9 @@ pub enum ItemState {
 pub struct Item {
     pub state: ItemState,
     pub name: String,
-    /// With the next step.
+    /// Why the item is in this state, and the operator's next step.
     pub cause: String,
-    /// The topics whose cut-over it concerns. Without any, it concerns all.
+    /// The topics whose cut-over this item concerns. An empty list means all topics.
     pub topics: Vec<String>,
     pub is_waivable: bool,
 }
@@ -102,7 +104,7 @@ impl Item {
         Self { topics: topics.into_iter().map(str::to_owned).collect(), ..self }
     }
 
-    /// For a gap with which a promotion cannot work.
+    /// Marks the gap as one that cannot be waived, because a promotion cannot work with it.
     pub(crate) fn firm(self) -> Self {
         Self { is_waivable: false, ..self }
     }
@@ -115,7 +117,7 @@ impl Item {
         self.state <= ItemState::Behind
     }
 
-    /// The records of a topic that is not cut over.
+    /// The item for the records of a topic that is not cut over.
     pub(crate) fn of_records(topic: &TopicRow) -> Self {
         let problem = topic
             .partitions
@@ -181,21 +183,21 @@ impl Names {
         self.exact.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
-    /// No names stand for all.
+    /// Whether `name` matches. An empty list matches every name.
     pub(crate) fn selects(&self, name: &str) -> bool {
         self.exact.is_empty() || self.has(name)
     }
 }
 
-/// What a check of the items is about.
+/// The topics that a check of the items covers, and the waivers that it applies.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Scope {
-    /// Names or patterns. Without any, all topics.
+    /// Topic names or patterns. An empty list means all topics.
     pub topics: Vec<String>,
     pub waivers: Vec<String>,
 }
 
-/// The list, as far as it concerns a [`Scope`].
+/// The result of checking the items within a [`Scope`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Readiness {
     /// No item is left out or behind.
@@ -240,7 +242,8 @@ impl Readiness {
         self
     }
 
-    /// For those who may describe the cluster, but perhaps not its configs.
+    /// Hides the values of settings and quotas, because a user who may describe the cluster may
+    /// lack the right to see its configs.
     pub(crate) fn without_values(mut self) -> Self {
         let valued =
             self.items.iter_mut().filter(|finding| matches!(finding.kind(), "setting" | "quota"));

@@ -21,7 +21,8 @@ use std::time::Duration;
 /// The item that stands for all others while the source is not being read.
 pub const SOURCE_ITEM: &str = "source";
 
-/// In a failback's refusal, stands for the flag with the address that only the command line knows.
+/// A placeholder in a failback's refusal. It stands for the flag with the old source's address,
+/// which only the command line knows.
 pub const OLD_SOURCE_FLAG: &str = "-b OLD_SOURCE";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,23 +31,24 @@ pub(super) struct Request {
     pub(super) command: Command,
 }
 
-/// No topics stand for all. Unless noted, the reply is empty.
+/// What a request asks for. An empty list of topics or patterns means all topics. Unless noted, the
+/// reply is empty.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// A [`Description`] of each mirror, without partitions.
+    /// Replies with a [`Description`] of each mirror, without partitions.
     List,
-    /// A [`Description`].
+    /// Replies with the mirror's [`Description`].
     Describe,
-    /// The [`Lineage`] of each topic that has one.
+    /// Replies with the [`Lineage`] of each topic that has one.
     Lineages,
-    /// The ACLs, users and group configs that the mirror has added.
+    /// Replies with the ACLs, users and group configs that the mirror has added.
     Access,
-    /// The keys of the memberships that the mirror has added.
+    /// Replies with the keys of the memberships that the mirror has added.
     AddedMemberships,
-    /// The number of partitions of each topic that the mirror should have now.
+    /// Replies with the number of partitions of each topic that the mirror should have now.
     Expected,
-    /// A [`Report`].
+    /// Creates the mirror, unless it is a dry run. Replies with a [`Report`].
     Create {
         settings: Settings,
         dry_run: bool,
@@ -57,11 +59,13 @@ pub enum Command {
     Delete,
     /// Copies topics and groups now. Replies with what could not be copied.
     Sync,
-    /// As `VerifyRecords`, for an older cluster that has no list of items. This one refuses it.
+    /// The form of `VerifyRecords` for an older cluster that has no list of items. This release
+    /// refuses it.
     Verify(i32),
-    /// Starts or continues the [`Verification`] with this id, of the records of the topics that match.
+    /// Starts or continues the [`Verification`] with this id, of the records of the topics that
+    /// match.
     VerifyRecords(i32, Vec<String>),
-    /// A [`Readiness`]. The stored waivers count too.
+    /// Replies with a [`Readiness`]. The stored waivers apply in addition to those of the scope.
     Readiness(Scope),
     Waive {
         add: Vec<String>,
@@ -75,19 +79,20 @@ pub enum Command {
         fences_source: bool,
     },
     Site(super::site::Request),
-    /// On a source: refuses writes, because the topics move `to` that cluster, or accepts them again.
-    /// Replies with their ends.
+    /// Makes a source refuse writes, because the topics move `to` that cluster, or accept them
+    /// again if `to` is `None`. Replies with the topics' end offsets.
     Move {
         topics: Vec<TopicId>,
         to: Option<String>,
     },
-    /// On a former source: truncates moved topics at their forks, and mirrors them back. Replies with
-    /// those that are copied afresh.
+    /// Makes a former source truncate the moved topics at their forks, and mirror them back.
+    /// Replies with the partitions that are copied afresh.
     Failback {
         settings: Settings,
         cluster: String,
         forks: Vec<(TopicId, Vec<Offset>)>,
-        /// By topic and partition, the offset from which readers may see other records at the two sites.
+        /// By topic and partition, the offset from which readers may see other records at the two
+        /// sites.
         #[serde(default)]
         starts: super::site::TopicOffsets,
         dry_run: bool,
@@ -107,7 +112,8 @@ pub struct Update {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-/// A topic or mirror is in the last of its parts' states.
+/// The state of a partition, a topic or a mirror. A topic or mirror takes the greatest of its
+/// parts' states, in the order of the variants.
 pub enum State {
     Promoted,
     FailedOver,
@@ -121,6 +127,7 @@ pub enum State {
 }
 
 impl State {
+    /// Whether the cut-over is complete, so that clients can write.
     pub fn is_open(self) -> bool {
         self <= Self::FailedOver
     }
@@ -138,7 +145,7 @@ pub struct Description {
     pub without_schemas: bool,
     #[serde(flatten)]
     pub lag: Lag,
-    /// Whether the source of topics that have failed over refuses writes.
+    /// Sentences that say whether the source refuses writes to the topics that have failed over.
     #[serde(default)]
     pub fences: Vec<String>,
     /// Why the last promotion changed nothing.
@@ -155,7 +162,7 @@ pub struct Description {
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Lag {
-    /// Offsets up to the source's last known end.
+    /// The number of offsets between the copy's end and the source's last known end.
     pub lag_records: u64,
     /// The copy has all that the source had this long ago.
     pub lag_seconds: f64,
@@ -191,7 +198,7 @@ pub struct PartitionRow {
     pub source_end: Option<Offset>,
     #[serde(flatten)]
     pub lag: Lag,
-    /// At least once.
+    /// Whether the copy has reached the source's end at least once.
     pub has_caught_up: bool,
     pub fork: Option<Offset>,
     /// The first offsets of the transactions that the cut-over aborted.
@@ -199,12 +206,13 @@ pub struct PartitionRow {
     pub problem: Option<String>,
 }
 
+/// The clusters that a topic was mirrored from, and whether it is mirrored or has moved now.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Lineage {
     pub topic: TopicId,
     pub clusters: BTreeSet<String>,
     pub is_mirrored: bool,
-    /// Why it is read-only.
+    /// Why the topic refuses writes, if it does.
     pub refusal: Option<String>,
     pub moved: Option<(String, String)>,
 }
@@ -218,7 +226,7 @@ pub struct Report {
     pub acls: usize,
     pub schemas: usize,
     pub not_copied: Vec<String>,
-    /// Those among them that hold up a cut-over.
+    /// The items that are not copied and that block a cut-over.
     #[serde(default)]
     pub gaps: Vec<Item>,
 }
@@ -227,11 +235,11 @@ pub struct Report {
 pub struct TopicSize {
     pub topic: String,
     pub partitions: usize,
-    /// Offsets, so it includes markers and what compaction removed.
+    /// The number of offsets, which includes markers and records that compaction removed.
     pub records: u64,
-    /// Of one replica, with the records that only the source's object store has.
+    /// The size of one replica, with the records that only the source's object store has.
     pub bytes: Option<u64>,
-    /// Kafka does not report the size of its remote tier.
+    /// Whether `bytes` is estimated, because Kafka does not report the size of its remote tier.
     #[serde(default)]
     pub is_estimate: bool,
 }

@@ -25,7 +25,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Uploads and expiry go on, and outdate the manifests that an attempt has written.
+/// The most attempts to truncate. Uploads and expiry continue meanwhile, and can outdate the
+/// manifests that an attempt has written.
 const ATTEMPTS_MAX: usize = 10;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 
@@ -45,7 +46,8 @@ struct OldLog {
 impl OldLog {
     /// The offset below which it has the same records as the other site.
     fn kept_below(self) -> Offset {
-        // An uploaded block fixes the outcome of its transactions, so no later marker can abort one.
+        // An uploaded block fixes the outcome of its transactions, so no later marker can abort
+        // one.
         let end = match (self.uploaded, self.differs_from) {
             (Some(_), Some(offset)) => offset.min(self.fork),
             (Some(uploaded), None) if uploaded > self.fork => Offset::ZERO,
@@ -90,7 +92,7 @@ fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation
     forks.filter_map(|(id, forks)| Some(plan_topic(image.topic_by_id(*id)?, forks))).collect()
 }
 
-/// What [`run`] would do now, while the topics may still be written.
+/// The truncations that [`run`] would make now. The topics may still be written meanwhile.
 pub(crate) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let image = task.node.image();
     let topics =
@@ -131,6 +133,7 @@ fn check(
     }
 }
 
+/// Truncates the topics and creates the mirror that copies them back, unless it is a dry run.
 /// Returns the partitions that are copied afresh.
 pub(crate) async fn run(
     task: &Task,

@@ -30,12 +30,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Mirrors of a cluster. Each has a thread on the nodes that lead its partitions.
+/// The most mirrors that a cluster may have. Each has a thread on the nodes that lead its
+/// partitions.
 const MIRRORS_MAX: usize = 32;
 
-/// Both the request and the reply are JSON.
+/// Serves one request. Both the request and the reply are JSON.
 pub fn serve(node: &Arc<Node>, session: Arc<Session>, json: &[u8]) -> BoxFuture<'static, Vec<u8>> {
-    // The parser's message could quote a secret.
+    // The parser's error is discarded, because it could quote a secret.
     let node = Arc::clone(node);
     let request =
         (json.len() <= 4 * SETTINGS_BYTES_MAX).then(|| serde_json::from_slice(json).ok()).flatten();
@@ -212,7 +213,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 schemas::prepare_release(task).await?;
             }
             fence::order(task, topics.as_deref(), fences_source).await?;
-            // The last known lag outlives the copiers.
+            // This checkpoint keeps the last known lag after the copiers have stopped.
             task.commit(status::gather(task).await.checkpoint()).await?;
             Step::Failover(topics)
         }
@@ -220,8 +221,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     task.commit(step).await.map(|()| Value::Null)
 }
 
-/// The director learns only which copies to promote. So this refuses patterns that also match a topic of the
-/// source without a copy.
+/// The director learns only which copies to promote. So this refuses patterns that also match a
+/// topic of the source without a copy.
 async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
     if patterns.is_empty() || mirror.intake == Intake::Closed {
         return Ok(());
@@ -284,6 +285,7 @@ async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
     .await
 }
 
+/// Checks that a mirror with this name and source may be created, and returns the source's topics.
 pub(super) async fn admit(task: &Task, source: &Source) -> Result<SourceTopics> {
     let name = &task.name;
     let image = task.node.image();
@@ -366,7 +368,8 @@ async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Setting
     check(&new).map(|()| new)
 }
 
-/// On a former source, which has no such mirror, it lets the moved topics accept writes again.
+/// The step that deletes the mirror. On a former source, which has no such mirror, it lets the
+/// moved topics accept writes again.
 fn deletion(task: &Task, image: &Image) -> Result<Step> {
     let moved: Vec<_> = image
         .state()
@@ -413,6 +416,8 @@ fn chosen(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Ve
     Ok((!patterns.is_empty()).then_some(ids))
 }
 
+/// Makes the topics refuse writes, or accept them again if `to` is `None`. Returns their end
+/// offsets.
 async fn move_away(
     task: &Task,
     ids: Vec<TopicId>,
@@ -434,7 +439,8 @@ async fn move_away(
     settled_ends(task, &ids).await
 }
 
-/// Waits until each leader has taken up the metadata, and has committed its whole log.
+/// The end offsets of the topics, once each leader has applied the current metadata and committed
+/// its whole log.
 pub(super) async fn settled_ends(
     task: &Task,
     ids: &[TopicId],

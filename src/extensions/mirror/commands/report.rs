@@ -33,7 +33,8 @@ const FEATURES: [(&str, &str, &str); 7] = [
     ("metric.reporters", "", "metric reporters"),
 ];
 
-/// The list that a mirror would have after its first round. It fills in the report's counts.
+/// The items that a mirror would have after its first round. This also fills in the report's
+/// counts.
 async fn preview(
     task: &Task,
     source: &Source,
@@ -69,15 +70,15 @@ async fn preview(
                 };
                 or_gap(source, "groups", Box::pin(read).await).await?
             }
-            // They are read with the groups, the settings and the rights.
+            // These kinds are read together with the groups, the settings and the rights.
             Kind::Queues | Kind::Quotas | Kind::Memberships => continue,
         });
     }
     Ok(items)
 }
 
-/// Refuses to turn a mirror around while the new one would have a gap, other than the `returning` topics
-/// being here. Returns the waivers of the old one, which go on applying.
+/// Refuses a failback while the reversed mirror would have a gap, other than that the `returning`
+/// topics already exist here. Returns the old mirror's waivers, which go on applying.
 pub(crate) async fn check_failback(
     task: &Task,
     source: &Source,
@@ -93,9 +94,11 @@ pub(crate) async fn check_failback(
     items.retain(|item| {
         item.kind() != "topic" || !item.topics.iter().any(|topic| returning.contains(topic))
     });
-    // No client uses this cluster before its promotion, which checks these.
+    // Settings and quotas can wait: no client uses this cluster before its promotion, which checks
+    // them.
     items.retain(|item| !item.name.starts_with("setting") && !item.name.starts_with("quota"));
-    // The operator's commands go to the live cluster, where the same advice would delete what is in use.
+    // The operator's commands go to the live cluster, where the same advice would delete what is in
+    // use.
     for item in &mut items {
         if item.cause.contains("run purlin ") {
             item.cause += &format!(" {OLD_SOURCE_FLAG}, after a backup of it");
@@ -183,7 +186,8 @@ async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Rep
     Ok(())
 }
 
-/// Old messages come first in a log.
+/// Reports the partitions that have an old message format. Old messages come first in a log, so it
+/// reads only the first batch.
 async fn old_formats(
     source: &Source,
     source_topics: &SourceTopics,

@@ -9,7 +9,7 @@ use purlin_base::types::Offset;
 use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
-/// Asks the leaders. Topics that do not exist are left out.
+/// Asks the leaders for each topic's size from `starts` on. Topics that do not exist are left out.
 pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
     let image = task.node.image();
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
@@ -37,7 +37,7 @@ pub(crate) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
     Ok(sizes)
 }
 
-/// For partitions that this node leads. May wait for the disk.
+/// Measures partitions that this node leads. May wait for the disk.
 pub(crate) fn led(
     node: &Node,
     starts: Vec<(PartitionId, Offset)>,
@@ -57,7 +57,8 @@ fn measure(node: &Node, (id, index): PartitionId, start: Offset) -> Result<Size>
     let uploads = partition.uploads(offsets.leader_epoch);
     let (local_start, mut bytes) = uploads.local_rest(start)?;
     if let Some(pointer) = topic.bounds(index).pointer().filter(|_| start < local_start) {
-        // The metadata has only the size of the whole tier, so evicted records count with their mean.
+        // The metadata has only the size of the whole remote tier, so records that exist only there
+        // are estimated from their mean size.
         let in_both = bytes.saturating_sub(uploads.local_rest(pointer.end)?.1);
         let (first, _) = pointer.first;
         let part = local_start.since(start) as f64 / local_start.since(first).max(1) as f64;

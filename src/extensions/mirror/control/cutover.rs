@@ -11,7 +11,7 @@ use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Fork, Phase, Step};
 use std::collections::BTreeMap;
 
-/// Fails with what it waits for.
+/// Takes the next steps of all cut-overs and failbacks. An error says what a step is waiting for.
 pub(crate) async fn advance(task: &Task) -> Result<()> {
     let ended = end(task).await;
     let released = schemas::release(task).await;
@@ -23,6 +23,8 @@ pub(crate) async fn advance(task: &Task) -> Result<()> {
     ended.and(released)
 }
 
+/// Commits the forks of the topics that are being cut over, aborts their open transactions, and
+/// opens them for writes.
 async fn end(task: &Task) -> Result<()> {
     let ending = |is_forked: bool| -> Vec<Topic> {
         let image = task.node.image();

@@ -22,9 +22,10 @@ const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Director {
     pub(crate) task: Task,
-    /// Held during a round, so that it cannot overwrite what a promotion has read later.
+    /// This lock is held during a round, so that the round cannot overwrite what a promotion has
+    /// read later.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    /// Held while schemas are copied.
+    /// This lock is held while schemas are copied.
     pub(crate) registry: tokio::sync::Mutex<()>,
     pub(crate) sightings: RefCell<Sightings>,
 }
@@ -59,7 +60,7 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     while task.board(|board| {
         board.served < asked || (board.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
     }) {
-        // A busy controller can lose its lease for a moment, and then directs again.
+        // A busy controller can lose its lease for a moment and regain it.
         if task.node.directs(&task.node.image()) {
             directed = Instant::now();
         } else if directed.elapsed() > ROUND_INTERVAL {
@@ -75,19 +76,21 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     }
 }
 
-/// The kinds that a mirror only compares.
+/// Compares broker settings and quotas, which a mirror does not copy.
 pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let (settings, quotas) = futures::join!(
         Box::pin(broker_settings::compare(task, source)),
         Box::pin(quotas::compare(task, source))
     );
-    // Some services that speak Kafka's protocol cannot tell these at all, so a failure can be waived.
+    // Some services that speak Kafka's protocol cannot report these at all, so a failure can be
+    // waived.
     let items =
         [or_gap(source, "settings", settings).await?, or_gap(source, "quotas", quotas).await?];
     Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
-/// Rounds take at most a fifth of the time, unless that would make them rare.
+/// When the next round is due. Rounds take at most a fifth of the time, unless that would make them
+/// rare.
 fn next_round(began: Instant) -> Instant {
     Instant::now() + (4 * began.elapsed()).clamp(ROUND_INTERVAL, 15 * ROUND_INTERVAL)
 }
@@ -160,7 +163,7 @@ impl Director {
         if !is_open {
             let late = Box::pin(topics::latecomers(task, source)).await?;
             task.board(|board| board.sections.insert(Duty::Watch, late.into()));
-            // After a cut-over, only positions follow the source.
+            // After a cut-over, only the groups' positions are still copied from the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
         let (source_topics, mut compared) =
@@ -175,8 +178,8 @@ impl Director {
                 Kind::Settings => (Duty::Configs, "settings", Ok(std::mem::take(&mut compared))),
                 Kind::Topics => (Duty::Topics, "topics", source_topics.apply(task).await),
                 Kind::Groups => (Duty::Groups, "groups", groups::copy(task, source, &[]).await),
-                // Queues and groups' configs go with the groups, quotas with the settings, and memberships
-                // with the rights. Schemas have their own rounds.
+                // Queues and groups' configs go with the groups, quotas with the settings, and
+                // memberships with the rights. Schemas have their own rounds.
                 Kind::Memberships | Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
             };
             publish(task, duty, or_gap(source, plural, outcome).await?).await?;
@@ -224,7 +227,7 @@ impl Director {
         publish(&self.task, Duty::Schemas, items.clone()).await.map(|()| items)
     }
 
-    /// Notes when the source's topics are written, from what the copiers know anyway.
+    /// Records when the source's topics are written, from the end offsets that the copiers report.
     async fn watch_ends(&self) {
         let task = &self.task;
         while self.is(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {
@@ -262,7 +265,7 @@ impl Director {
         }
     }
 
-    /// The steps that need no source.
+    /// Keeps advancing the steps of cut-overs and failbacks that need no connection to the source.
     async fn endings(&self) {
         let mut finished = Instant::now();
         loop {

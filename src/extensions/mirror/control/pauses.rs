@@ -1,7 +1,7 @@
-//! Keeps the outage of a source out of the retention of its copies.
+//! Pauses the retention of mirrored topics for the time that their source was down.
 //!
-//! A copy deletes nothing while its source is gone. Without a pause, a failover after eight days would
-//! delete the only copy of every record.
+//! A copy deletes nothing while its source is gone. Without a pause, a failover after eight days
+//! would delete the only copy of every record.
 
 use crate::error::Result;
 use crate::node::Task;
@@ -18,8 +18,8 @@ use purlin_metadata::state::{
 use purlin_settings::topic::{CLEANUP_POLICY, RETENTION_MS};
 use std::collections::BTreeMap;
 
-/// Keeps the records of each topic that fails over for longer, by the time since it last had all
-/// records of its source. It has to precede the opening of the topics, and can be repeated.
+/// Extends the retention of each topic that fails over by the time since it last had all records of
+/// its source. It must run before the topics accept writes, and can be repeated.
 ///
 /// Returns the topics for which that was refused, with the causes. They must not be opened.
 pub(crate) async fn record_outages(
@@ -53,8 +53,9 @@ fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAltera
     Some(ConfigAlteration { resource, change: ConfigChange::Incremental(vec![set]) })
 }
 
-/// Stands in for a pause where nodes may not know pauses. A copy has both configs from its source.
-/// A repeated call adds the outage again, which only keeps records for longer.
+/// The raised `retention.ms` that replaces a pause while the metadata version has no pauses. A copy
+/// has both configs from its source. A repeated call adds the outage again, which only keeps
+/// records for longer.
 fn raised_retention(configs: &ConfigMap, outage_ms: i64) -> Option<i64> {
     let deletes = configs.get(CLEANUP_POLICY.name)?.contains("delete");
     let retention = RetentionTime::of(configs.get(RETENTION_MS.name)?.parse().ok()?, deletes)?;

@@ -1,4 +1,5 @@
-//! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster see.
+//! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster
+//! see.
 
 use super::cutover;
 use super::director::{self, Director};
@@ -23,7 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Fails only if its decision may not be committed.
+/// Attempts a promotion, and commits its success or its refusal. It fails only if that commit may
+/// not have happened.
 pub(crate) async fn run(director: &Director) -> Result<()> {
     let task = &director.task;
     let source = match Source::of(task).await {
@@ -33,7 +35,7 @@ pub(crate) async fn run(director: &Director) -> Result<()> {
     match Box::pin(attempt(director, &source)).await {
         Ok(step) => task.commit(step).await,
         Err(error) => {
-            // If this fails, a later round does it.
+            // If this fails, a later round makes the source writable again.
             let _ = async {
                 cutover::release(task, &source, &source.lineages().await?, Phase::Promoting).await
             }
@@ -62,7 +64,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     );
     let ids = chosen.iter().map(|topic| topic.id).collect();
     let mut promotion = Promotion { task, source, ids, scope, ends: Offsets::new() };
-    // With a firm gap, the topics cannot even be read.
+    // A gap that cannot be waived may mean that the topics cannot be read, so it is reported first.
     if known.iter().any(|gap| !gap.is_waivable) {
         promotion.require(&known, ItemState::LeftOut)?;
     }
@@ -111,11 +113,13 @@ struct Promotion<'a> {
 }
 
 impl Promotion<'_> {
+    /// Fails if an item is in the state `mildest` or a worse one.
     fn require(&self, items: &[Item], mildest: ItemState) -> Result<()> {
         readiness::require(self.task, items, &self.scope, mildest)
     }
 
-    /// Finds the gaps before the source is fenced, and waits until its producers are overdue.
+    /// Finds the gaps before the source is fenced, and waits until its topics have been silent for
+    /// longer than their producers usually pause.
     async fn rehearse(
         &self,
         director: &Director,
@@ -198,6 +202,7 @@ impl Promotion<'_> {
         Ok(same)
     }
 
+    /// Fails if a high watermark of the source has moved since the promotion read it.
     async fn check_still(&self) -> Result<()> {
         let ends = self.source.offsets(&self.source_topics().await?, Bound::HighWatermark).await?;
         let mut topics = BTreeSet::new();
@@ -214,7 +219,8 @@ impl Promotion<'_> {
         ))
     }
 
-    /// Waits until every partition has committed all of its source, whose ends do not move.
+    /// Waits until every partition has committed all records of its source. Fails if the source is
+    /// written meanwhile.
     async fn catch_up(&self) -> Result<()> {
         let mut copied = 0;
         let mut moved = RunningInstant::now();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) struct Progress {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) known: Checkpoint,
-    /// The source is known to continue the copy.
+    /// Whether the source's log is known to continue the copied one.
     pub(crate) is_current: bool,
     pub(crate) problem: Option<String>,
 }
@@ -30,7 +30,8 @@ pub(crate) enum Duty {
     Watch,
 }
 
-/// Once the whole mirror is cut over, only the section `Duty::Watch` is kept current.
+/// The director's items, by the duty that produced them. Once the whole mirror is cut over, only
+/// the section `Duty::Watch` is kept current.
 pub(crate) type Sections = BTreeMap<Duty, Arc<[Item]>>;
 
 /// What a mirror's threads on one node have last reported.
@@ -39,7 +40,8 @@ pub(crate) struct Board {
     pub(crate) partitions: BTreeMap<PartitionId, Progress>,
     pub(crate) problems: BTreeMap<Duty, Vec<String>>,
     pub(crate) bytes: u64,
-    /// Requests for a round of the director, and how many of them are served.
+    /// `asked` counts the requests for a round of the director, and `served` those that a round has
+    /// completed.
     pub(crate) asked: u64,
     pub(crate) served: u64,
     /// How many of the requests a round of schemas has served.

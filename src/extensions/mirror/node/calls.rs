@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One group's positions, on their way to its coordinator.
+/// One group's positions, as they are sent to its coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Copy {
     pub(crate) group: String,
@@ -48,7 +48,7 @@ pub(crate) enum Call {
 
 type Reply<T> = purlin_rpc::Reply<Result<T>>;
 
-/// A call, after the name of its mirror.
+/// A call, with the name of the mirror that it concerns.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Named(pub(crate) String, pub(crate) Call);
 
@@ -83,8 +83,8 @@ pub(crate) async fn call<T: DeserializeOwned>(
     response.unwrap_or_else(|| fail(format!("node {node} does not respond")))
 }
 
-/// The ends of the partitions whose leaders respond in the epochs that `topics` have. If it
-/// `aborts`, they first abort their open transactions.
+/// Asks the leaders where their logs end. A partition is left out unless its leader responds in the
+/// epoch that `topics` has for it. With `aborts`, the leaders first abort open transactions.
 pub(crate) async fn ends(
     task: &Task,
     topics: &[Topic],

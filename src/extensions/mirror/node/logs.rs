@@ -25,6 +25,7 @@ pub(crate) struct End {
     pub(crate) open: Vec<Offset>,
 }
 
+/// A rewriter that continues the partition's log from its end, with its open transactions.
 pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
     let open =
@@ -35,13 +36,14 @@ pub(crate) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     Ok(Rewriter::continuing(end, open).keeping_keys(true))
 }
 
-/// Waits until this node leads each partition, or knows that it will not. The metadata names a leader
-/// before that node has opened the log, or even heard of the topic. May wait for the disk.
+/// Waits until this node leads each partition, or knows that it will not. The metadata names a
+/// leader before that node has opened the log, or even heard of the topic. May wait for the disk.
 pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
     let leader =
         |(id, index): PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
     if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
-        // What is still unknown after this was deleted. Without a quorum, the comparison says so.
+        // A topic that is still unknown after this was deleted. Without a quorum, the comparison
+        // reports the unknown partition.
         let _ = node.host.catch_up(STALL_TIMEOUT).await;
     }
     let is_decided = |partition_id: PartitionId| {
@@ -64,7 +66,8 @@ pub(crate) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
     }
 }
 
-/// `None` unless this node leads in `epoch`. May wait for the disk.
+/// Where the log ends, or `None` unless this node leads it in `epoch`. With `aborts`, open
+/// transactions are aborted first. May wait for the disk.
 pub(crate) fn end(
     node: &Node,
     (topic, index): PartitionId,
@@ -89,7 +92,7 @@ pub(crate) fn end(
     Some(End { epoch, committed: before.high_watermark, is_settled, open })
 }
 
-/// Batches from either tier, with the aborted transactions among them.
+/// Reads batches from either tier, with the aborted transactions among them.
 pub(crate) async fn read(
     partition: &Partition,
     offset: Offset,

@@ -27,7 +27,8 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
-/// The handler of calls between nodes. It is passed in, because it uses the modules that make calls.
+/// The handler of calls between nodes. It is passed in, because it uses the modules that make
+/// calls.
 pub(super) type ServeCall =
     for<'a> fn(&'a Arc<Node>, &'a Payload) -> BoxFuture<'a, Result<Payload, Declined>>;
 
@@ -40,7 +41,7 @@ pub struct Node {
     pub(super) verifications: Jobs,
     pub(super) jobs: Semaphore,
     pub(super) paces: Paces,
-    /// Set once the node has partitions.
+    /// The node's tiered storage, which is set once the node has partitions.
     pub(super) tiering: OnceLock<Weak<Tiering>>,
     /// Serves the calls that this node makes to itself.
     pub(super) serve_own: ServeCall,
@@ -76,17 +77,21 @@ impl Node {
         self.boards.lock()
     }
 
+    /// Whether this node is the controller and is sure of its lease, so that it may act as
+    /// director.
     pub(super) fn directs(&self, image: &Image) -> bool {
         image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
     }
 
-    /// Waits for a later image than `seen`, and lets a burst of changes pass.
+    /// Waits up to `within` for a later image than `seen`, and then briefly for the rest of a burst
+    /// of changes.
     pub(super) async fn changed(&self, seen: &Image, within: Duration) {
         self.host.metadata.wait_beyond(seen.applied_count(), within).await;
         sleep(Duration::from_millis(20)).await;
     }
 
-    /// Calls to the controller may open connections, which must outlive a mirror's thread.
+    /// Runs a call to the controller on the control runtime, because the connections that it opens
+    /// must outlive a mirror's thread.
     pub(super) async fn call_controller<T: Send + 'static, F>(
         &self,
         call: impl FnOnce(purlin_metadata::Handle) -> F,
@@ -99,6 +104,7 @@ impl Node {
             .ok_or(purlin_metadata::Error::Stopped)??)
     }
 
+    /// Runs `work` on the node's data runtime.
     pub(super) async fn on_data<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -109,7 +115,7 @@ impl Node {
     }
 }
 
-/// Work for one mirror.
+/// The handle through which one mirror uses its node.
 #[derive(Clone)]
 pub(super) struct Task {
     pub(super) node: Arc<Node>,
@@ -151,7 +157,8 @@ impl Task {
     }
 }
 
-/// Runs work that may wait for the disk or compute for long. Dropping the receiver cancels it.
+/// Starts a thread for work that may wait for the disk or compute for long. Dropping the receiver
+/// cancels it.
 pub(super) fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> LocalBoxFuture<'static, T> + Send + 'static,
 ) -> oneshot::Receiver<T> {

@@ -6,7 +6,7 @@ use purlin_replication::partition::fetcher::Throttle;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// By mirror.
+/// The state of each rate limit, by the mirror's name.
 #[derive(Debug, Default)]
 pub(crate) struct Paces(pub(crate) Mutex<BTreeMap<String, Pace>>);
 
@@ -14,8 +14,9 @@ pub(crate) struct Paces(pub(crate) Mutex<BTreeMap<String, Pace>>);
 pub(crate) struct Pace {
     /// The count of applied metadata entries for which `limit` holds.
     pub(crate) applied: u64,
-    /// This node's bytes per second.
+    /// This node's share of the rate in bytes per second, and the throttle that enforces it.
     pub(crate) limit: Option<(u64, Throttle)>,
+    /// Until when the rate limit or the source's quota last delayed reading.
     pub(crate) held_until: Option<Instant>,
 }
 

@@ -14,8 +14,9 @@ pub(crate) fn name(group: &str) -> String {
     format!("group:{group}")
 }
 
-/// One item for each topic in which the group does not follow. A group that is ahead here has either moved
-/// early or was rehearsed. Only running at the source tells those apart.
+/// One item for each topic in which the group's positions here differ from those that were sent. A
+/// group that is ahead here has either moved early or was used in a rehearsal. It counts as
+/// rehearsed only if it also ran at the source.
 pub(crate) fn diverged(
     group: &str,
     sent: &Offsets<'_>,
@@ -48,7 +49,8 @@ pub(crate) fn diverged(
     worst.into_iter().map(item).collect()
 }
 
-/// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
+/// The stored gaps of the groups that a round could not compare. They are kept, because nothing
+/// else records that a group was used in a rehearsal.
 pub(crate) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
     let pending =
         items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);

@@ -1,5 +1,5 @@
-//! Keeps a mirror's list of items. The director has the current one in memory, and the metadata has the
-//! waivers and the gaps that have to outlast a controller.
+//! Keeps a mirror's list of items. The director has the current one in memory, and the metadata has
+//! the waivers and the gaps that have to outlast a controller.
 
 pub(crate) mod group_items;
 
@@ -23,8 +23,8 @@ const SECTIONS: [(Duty, &[&str]); 5] = [
     (Duty::Schemas, &["subject"]),
 ];
 
-/// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the source is lost.
-/// A waiver accepts what the login cannot see, so it does not cover such a failure.
+/// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the
+/// source is lost. A waiver accepts what the login cannot see, so it does not cover such a failure.
 pub(super) async fn or_gap(
     source: &Source,
     plural: &str,
@@ -39,7 +39,7 @@ pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
     task.node.image().state().mirrors().notes(&task.name, sheet).clone()
 }
 
-/// Commits the difference between two states of a sheet.
+/// Commits the difference between two states of a sheet, one of the mirror's lists in the metadata.
 pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes) -> Result<()> {
     let removed =
         old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), None));
@@ -54,7 +54,7 @@ pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes)
     Ok(())
 }
 
-/// These topics, with the stored waivers.
+/// The scope of these topics, with the mirror's stored waivers.
 pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
     Scope { topics, waivers: notes(task, Sheet::Waivers).into_keys().collect() }
 }
@@ -76,7 +76,7 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
     rewrite(task, Sheet::Waivers, &old, &new).await
 }
 
-/// That a producer has stopped says nothing about the next promotion.
+/// Removes the waivers for producers, because they must not carry over to the next promotion.
 pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     let old = notes(task, Sheet::Waivers);
     let new =
@@ -84,8 +84,8 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     rewrite(task, Sheet::Waivers, &old, &new).await
 }
 
-/// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and shown
-/// to all who may describe the mirror.
+/// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and
+/// shown to all who may describe the mirror.
 pub(super) fn require(
     task: &Task,
     items: &[Item],
@@ -150,7 +150,8 @@ fn is_closed(task: &Task) -> bool {
     task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.intake == Intake::Closed)
 }
 
-/// The list without the records. A section that this node has not compared is behind.
+/// The items that this node has, without those for records. A section that it has not compared yet
+/// counts as behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) =
         task.board(|board| (board.sections.clone(), board.schemas_served < board.asked));
@@ -184,7 +185,7 @@ async fn of_director(task: &Task, scope: &Scope) -> Readiness {
     asked.unwrap_or_else(|_| local(task, scope))
 }
 
-/// The whole list. `topics` are sorted by name.
+/// Combines the director's items with those for records. `topics` must be sorted by name.
 pub(super) async fn gather(
     task: &Task,
     board: &Board,
@@ -194,7 +195,7 @@ pub(super) async fn gather(
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
     if mirror.intake == Intake::Closed {
-        // The records of a copy can still be compared themselves.
+        // A topic that still has a copy needs no stored gap, because its records can be compared.
         let has_copy =
             |name: &str| topics.binary_search_by(|status| status.topic.as_str().cmp(name)).is_ok();
         let mut gaps = failover_gaps(task);
@@ -214,7 +215,7 @@ pub(super) async fn gather(
         .then_some(paused)
         .or(board.problems.get(&Duty::Source).map(|problems| problems.concat()));
     if outage.is_some() {
-        // Every copy fails for that one cause.
+        // All copies fail because of this outage, so it is reported once and they count as behind.
         let is_stopped = |name: &String| {
             topics.iter().any(|status| status.state == State::Stopped && status.topic == *name)
         };

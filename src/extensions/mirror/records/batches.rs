@@ -1,4 +1,4 @@
-//! The records of a batch, apart from how a cluster has packed them. Pure.
+//! Reads, hashes and trims the records of a batch, however a cluster has packed them. Pure.
 
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
@@ -8,6 +8,7 @@ use purlin_base::protocol::records::{
 use purlin_base::types::Offset;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
+/// A record, reduced to the hashes by which two logs are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Digest {
     pub(crate) offset: Offset,
@@ -41,7 +42,8 @@ pub(crate) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
     Ok(all)
 }
 
-/// The batch without its records below `start`, which the source has deleted. `None` if none remain.
+/// The batch without its records below `start`, which the source has deleted. `None` if none
+/// remain.
 pub(crate) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     let mut builder = BatchBuilder::new(header.compression()?);
@@ -72,7 +74,7 @@ pub(crate) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, B
     Ok(rest)
 }
 
-/// `None` unless it is whole.
+/// The first batch of `bytes`, or `None` if that batch is incomplete.
 pub(crate) fn first(bytes: &Bytes) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
     const MAGIC_AT: usize = 16;
     // An old message can be shorter than a batch's header.

@@ -1,7 +1,7 @@
 //! Compares what readers of committed records see in a partition and in its source.
 //!
-//! Both logs are read side by side. In a compacted topic, a record that only one has is excused by a
-//! later record of its key.
+//! Both logs are read side by side. In a compacted topic, a record that only one log has is no
+//! difference if a later record has the same key.
 
 use super::batches::{self, Digest};
 use super::pace;
@@ -25,7 +25,8 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Keys that a comparison holds. With more, it reads the partition in several passes.
+/// The most unmatched keys that a comparison holds. With more, it reads the partition in several
+/// passes.
 const UNMATCHED_KEYS_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]

@@ -52,10 +52,12 @@ pub(crate) async fn run(task: Task) {
     );
 }
 
-/// Whether copying a partition afresh would delete records that only the topic's protection has kept.
+/// Whether copying a partition afresh would delete records that only the topic's protection has
+/// kept.
 fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
     let start = topic.bounds(slot.partition.topic_partition().partition).start();
-    // In a topic that is not compacted, only a source that has passed the copy's end asks for this.
+    // A topic that is not compacted is copied afresh only if the source's log start has passed the
+    // copy's end.
     let is_behind =
         start < slot.follower.source_start() || compare::tombstone_ms(image, topic).is_none();
     is_behind && !image.follows_source_start(topic)
@@ -71,7 +73,7 @@ impl Copier {
             if adopted != Some(image.applied_count()) || tick % 50 == 0 {
                 adopted = self.adopt(&image).then_some(image.applied_count());
             }
-            // A response is in memory twice.
+            // Each fetcher counts double, because its response is in memory twice.
             let fetchers =
                 2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
@@ -286,7 +288,8 @@ impl Copier {
         Ok(())
     }
 
-    /// Compares the partitions whose gaps may hide a tombstone or marker. Only one that differs is copied afresh.
+    /// Compares the partitions in which a gap in the fetched offsets may hide a removed tombstone
+    /// or marker. A partition is copied afresh only if it differs.
     async fn verify_gaps(&self) {
         let Shared { task, slots, .. } = &self.shared;
         loop {

@@ -15,7 +15,7 @@ pub(crate) struct Wanted {
     pub(crate) row: FetchPartition,
 }
 
-/// After a failed request, a new one takes its place.
+/// The state of one fetch session. After a failed request, a new session replaces it.
 #[derive(Default)]
 pub(crate) struct FetchSession {
     id: i32,

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long all partitions wait for the replicas of one.
+/// How long a fetcher delays all its partitions while one of them waits for its replicas.
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
@@ -46,16 +46,16 @@ struct Fetcher<'a> {
     broker: NodeId,
     connection: Connection,
     session: FetchSession,
-    /// How often the size of a fetch is halved. Kafka refuses a response that exceeds what is left
-    /// of a quota, so smaller ones get through sooner.
+    /// How many times the size of a fetch is halved. Kafka refuses a response that exceeds what is
+    /// left of a quota, so smaller ones get through sooner.
     halvings: u32,
-    /// A request before then could time out, because the broker has muted the connection.
+    /// Until when the broker has muted the connection. An earlier request could time out.
     muted_until: Option<Instant>,
-    /// Of the last response.
+    /// The appends from the last response, whose commit the next round waits for.
     uncommitted: Vec<(Arc<Partition>, Appended)>,
 }
 
-/// Ends when no partition is routed to the broker any more.
+/// Fetches from `broker` until no partition is routed to it any more, or a request fails.
 pub(crate) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
     let fetch = async {
         let Some(info) = source.cluster.snapshot().brokers.remove(&broker) else {
@@ -105,7 +105,7 @@ impl Fetcher<'_> {
         self.source.check_id(response.cluster_id.as_deref())
     }
 
-    /// Returns whether there is more to do.
+    /// Fetches and appends once. Returns whether partitions are still routed to this broker.
     async fn round(&mut self) -> Result<bool> {
         let Shared { task, slots, fetch_bytes } = self.shared;
         if let Some(until) = self.muted_until.take() {
@@ -146,7 +146,8 @@ impl Fetcher<'_> {
                 None => Ok(Bytes::new()),
             };
             let mut slots = slots.borrow_mut();
-            // The slot of a later epoch has not asked for this.
+            // The row is dropped if its slot has changed its epoch, broker or offset since the
+            // request.
             let Some(slot) = slots.get_mut(partition_id).filter(|slot| {
                 slot.epoch == epochs[partition_id]
                     && slot.broker() == Some(self.broker)
@@ -173,7 +174,7 @@ impl Fetcher<'_> {
         }
         let deadline = Instant::now() + COMMIT_WAIT;
         for (partition, appended) in earlier {
-            // A late partition sits out the next rounds.
+            // A partition that does not commit in time is left out of the next fetches.
             let _ = partition.committed(&appended, deadline).await;
         }
         if bytes < fetch_bytes.get().min(PARTITION_BYTES_MAX) / 2 {
@@ -182,7 +183,7 @@ impl Fetcher<'_> {
         Ok(true)
     }
 
-    /// `None` if the response says nothing about the partitions.
+    /// Sends one fetch. Returns `None` if it was throttled, or the broker has lost the session.
     async fn fetch(
         &mut self,
         wanted: BTreeMap<PartitionId, Wanted>,
@@ -295,8 +296,8 @@ impl Fetcher<'_> {
     }
 }
 
-/// Whether it has idempotency keys, and the copy lacks partitions of its source. After a failover, a
-/// retry would be divided among fewer, and miss its first attempt.
+/// Whether the row has idempotency keys while the copy has fewer partitions than its source. After
+/// a failover, a retry would be divided among fewer partitions, and miss its first attempt.
 fn has_early_keys(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
     let lacks = |count| {
         task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)

@@ -16,7 +16,8 @@ use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_metadata::state::mirror::Checkpoint;
 use purlin_records::copying::{Rewriter, select};
 
-/// Offsets that a copy can pass at once. Every 2^31 of them take a segment until the log start follows.
+/// The most offsets that a copy may skip at once. Every 2^31 skipped offsets take a segment until
+/// the log start passes them.
 const GAP_MAX: i64 = 1 << 44;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +66,8 @@ impl Follower {
     ) -> Self {
         let end = rewriter.end();
         let has_records = start < rewriter.end();
-        // The gaps since the checkpoint are not known.
+        // Gaps in the offsets that were copied after the checkpoint were not recorded, so they may
+        // hide a removed tombstone.
         known.is_doubted |= has_records
             && tombstone_ms.is_some()
             && known.copied != end
@@ -116,7 +118,7 @@ impl Follower {
         }
     }
 
-    /// Whether the source is known to continue the copy.
+    /// Whether the source's log is known to continue the copied one.
     pub(crate) fn is_current(&self) -> bool {
         self.stage == Stage::Copy && self.known.stopped.is_none()
     }
@@ -126,6 +128,7 @@ impl Follower {
         self.stage == Stage::Overlap
     }
 
+    /// Starts checking the source's log again, before anything more is copied.
     pub(crate) fn interrupt(&mut self) {
         self.stage = Stage::Epoch;
         if self.known.tail.is_none_or(|(_, next)| next == self.known.copied) {
@@ -161,7 +164,7 @@ impl Follower {
         self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.known.copied));
     }
 
-    /// A response left the partition out, so nothing has changed.
+    /// Handles a response that left the partition out, which means that nothing has changed.
     pub(crate) fn unchanged(&mut self, now: TimestampMs) {
         match (self.stage, self.known.source_end) {
             (Stage::Epoch, _) => self.pass_stage(),
@@ -181,7 +184,8 @@ impl Follower {
             self.milestone.take_if(|milestone| milestone.0 <= copied).map(|milestone| milestone.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
             self.known.synced_at = Some(at);
-            // Half is left for differences between the clocks, and for changes of the config.
+            // Only half of `delete.retention.ms` counts, to allow for differences between the
+            // clocks and for changes of the config.
             self.known.safe_until =
                 self.tombstone_ms.map(|ms| TimestampMs(at.0.saturating_add(ms / 2)));
         }
@@ -190,7 +194,8 @@ impl Follower {
         }
     }
 
-    /// The wanted offset is not in the source's log, which begins at `start`.
+    /// Handles a response that the wanted offset is not in the source's log, which begins at
+    /// `start`.
     pub(crate) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
         let end = self.known.copied;
         if self.wanted().is_some_and(|(offset, _)| start <= offset) {
@@ -198,7 +203,9 @@ impl Follower {
         } else if self.stage != Stage::Copy {
             self.pass_stage();
         } else if self.can_reach(start) {
-            // Their markers may be gone. One that goes on at the source begins again with its next batch.
+            // The markers of the open transactions may be gone, and each abort needs one of the
+            // skipped offsets. A transaction that goes on at the source begins again with its next
+            // batch.
             if self.rewriter.open_transactions() as i64 > start.since(end) {
                 return Effect::CopyAfresh;
             }
@@ -226,7 +233,8 @@ impl Follower {
             .map_or(Effect::None, Effect::Append)
     }
 
-    /// `last` is what the local log has at the wanted offset. After an error, nothing has been copied.
+    /// Handles fetched batches. `last` is what the local log has at the wanted offset. After an
+    /// error, nothing has been copied.
     pub(crate) fn fetched(
         &mut self,
         fetched: &Fetched,
@@ -317,6 +325,7 @@ impl Follower {
         (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
     }
 
+    /// Marks the copy as verified, unless another gap has appeared since the comparison began.
     pub(crate) fn found_equal(&mut self, unverified_gap: Offset) {
         self.known.is_doubted &= unverified_gap != self.last_gap;
     }

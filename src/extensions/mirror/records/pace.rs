@@ -1,5 +1,5 @@
-//! What holds back a mirror's reading on one node: its `--max-rate`, which copies and comparisons
-//! share, and the source's quota. Whoever waits for a copy allows for both.
+//! Paces a mirror's reading on one node by its `--max-rate`, which copies and comparisons share,
+//! and by the source's quota. Code that waits for a copy allows more time while either delays it.
 
 use crate::limits::STALL_TIMEOUT;
 use crate::node::Task;
@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// The nodes that lead partitions of the mirror share its rate equally. Topics that are cut over
-/// count only when all are, since they are then still compared.
+/// This node's share of the rate, which the nodes that lead the mirror's partitions divide equally.
+/// Topics that are cut over count only once all are, since comparisons still read them then.
 fn share(task: &Task, image: &Image) -> Option<u64> {
     let total = task.mirror(image).ok()?.settings.max_rate?;
     let topics = || image.state().mirrored(&task.name);
@@ -29,7 +29,7 @@ fn share(task: &Task, image: &Image) -> Option<u64> {
     Some(total.div_ceil(BTreeSet::of(leaders).len().max(1) as u64))
 }
 
-/// `edit` also gets the monotonic time in milliseconds.
+/// Runs `edit` on the mirror's current `Pace`, with the monotonic time in milliseconds.
 fn with<T>(task: &Task, edit: impl FnOnce(&mut Pace, i64) -> T) -> T {
     let image = task.node.image();
     let now_ms = task.node.host.clock.monotonic_ms();
@@ -84,7 +84,8 @@ fn is_stall(idle: Duration, is_held: bool) -> bool {
     idle > if is_held { THROTTLED_MAX } else { STALL_TIMEOUT }
 }
 
-/// For a partition that this node leads. One that fails waits for no rate or quota.
+/// Whether the copy of a partition that this node leads has stalled. A failing copy gets no extra
+/// time for the rate or a quota.
 pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
     let is_working = task.board(|board| {
         board.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
@@ -92,7 +93,8 @@ pub(crate) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Dur
     is_stall(idle, is_working && is_held(task))
 }
 
-/// For partitions on any node. `is_failing` if one of them has a problem, or no copier.
+/// Whether the copy of partitions on any node has stalled. `is_failing` says that one of them has a
+/// problem, or no copier.
 pub(crate) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
     if is_failing || is_held(task) || idle <= STALL_TIMEOUT {
         return is_stall(idle, !is_failing);

@@ -1,4 +1,5 @@
-//! One partition in a copier, for one leader epoch: its follower, and where that fetches from.
+//! The copier's state for one partition in one leader epoch: its follower, and the source's broker
+//! that it fetches from.
 
 use super::fetch_session::Wanted;
 use super::follower::{Effect, Follower};
@@ -28,14 +29,16 @@ pub(crate) struct Slot {
     pub(crate) must_copy_afresh: bool,
     name: Str,
     source_id: TopicId,
-    /// Zero while the source lists no id, as some brokers do while its protocol is being raised.
+    /// The topic id that the source lists. It is zero while the source lists no id, as some brokers
+    /// do while its protocol is being raised.
     listed_id: TopicId,
     /// The source's leader.
     route: Option<(NodeId, LeaderEpoch)>,
     problem: Option<String>,
     retry_at: Instant,
     backoff: Duration,
-    /// The high watermark that the next fetch waits for, so that two responses are in flight at most.
+    /// The high watermark that the next fetch waits for, so that two responses are in flight at
+    /// most.
     awaited: Option<Offset>,
 }
 
@@ -85,13 +88,14 @@ impl Slot {
         }
     }
 
-    /// The topic, if the source's leader is to be looked up now.
+    /// The topic's name, if the source's leader is to be looked up now.
     pub(crate) fn unrouted(&self, now: Instant) -> Option<Str> {
         (self.route.is_none() && self.retry_at <= now && self.follower.wanted().is_some())
             .then(|| self.name.clone())
     }
 
-    /// The id of the source's topic, once it has one and is known to continue the copy.
+    /// The id of the source's topic, once it has one and its log is known to continue the copied
+    /// one.
     pub(crate) fn confirmed_id(&self) -> Option<TopicId> {
         Some(self.source_id).filter(|id| !id.is_zero() && self.follower.is_current())
     }
@@ -137,7 +141,7 @@ impl Slot {
         self.awaited = Some(self.follower.checkpoint().copied);
     }
 
-    /// `None` while the replicas are behind.
+    /// The partition's row in the next fetch, or `None` while its replicas here are behind.
     pub(crate) fn wanted(&mut self) -> Option<Wanted> {
         self.awaited.take_if(|end| {
             self.partition.offsets().is_ok_and(|offsets| offsets.high_watermark >= *end)
@@ -146,7 +150,8 @@ impl Slot {
         let (_, current_leader_epoch) = self.route.filter(|_| self.awaited.is_none())?;
         let index = self.partition.topic_partition().partition.0;
         let mut row = fetch_row(index, current_leader_epoch, fetch_offset, PARTITION_BYTES_MAX);
-        // A source that was rolled back does not know the epoch. The overlap decides then.
+        // A source that was rolled back does not know the epoch. Comparing the last batch decides
+        // then.
         if last_epoch <= current_leader_epoch {
             row.last_fetched_epoch = last_epoch;
         }
@@ -184,7 +189,7 @@ impl Slot {
         appended
     }
 
-    /// What raises the log start from `decided` towards the source's.
+    /// The metadata changes that raise the log start from `decided` towards the source's.
     pub(crate) fn advances(
         &self,
         (topic, index): PartitionId,

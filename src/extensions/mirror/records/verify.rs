@@ -1,4 +1,5 @@
-//! `purlin mirror verify`: each node compares the partitions that it leads, for as long as it is asked.
+//! Serves `purlin mirror verify`. Each node compares the partitions that it leads, for as long as
+//! the command keeps polling.
 
 use super::compare;
 use crate::api::Verification;
@@ -25,7 +26,7 @@ const DIFFERENCES_MAX: usize = 20;
 
 const CONCURRENCY: usize = 4;
 
-/// The state of the verification over all nodes.
+/// Starts or polls the verification on all leaders, and sums up their progress.
 pub(crate) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
     let image = task.node.image();
     let chosen = Names::new(patterns);
@@ -96,7 +97,7 @@ async fn run(
     let source = Source::of(task).await?;
     let image = task.node.image();
     let records = Cell::new(0_u64);
-    // A team that has moved may delete its old topic, which leaves nothing to compare.
+    // After a cut-over, the source's topic may have been deleted, which leaves nothing to compare.
     let listed = source.topics(None).await?;
     let is_cleaned_up = |(id, _): &mut PartitionId| {
         let found = image.topic_by_id(*id).zip(image.state().mirrors().link(*id));

@@ -35,7 +35,8 @@ pub(super) struct Source {
     quota: Quota,
 }
 
-/// Refuses settings that would send a node's own files or variables to the source.
+/// Parses a login. It refuses settings that would send a node's own files or variables to the
+/// source.
 fn parse(login: &Login) -> Result<(Security, Outside)> {
     let mut registry = Outside::default();
     let mut others = Vec::new();
@@ -60,7 +61,8 @@ pub(super) fn is_denied(error: &purlin_client_core::Error) -> bool {
     error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
 }
 
-/// The outer error is one of the settings.
+/// Connects to the source. The outer error means invalid settings, and the inner one a failed
+/// connection.
 pub(super) async fn connect(
     settings: &Settings,
 ) -> Result<Result<Arc<Cluster>, purlin_client_core::Error>> {
@@ -147,8 +149,8 @@ impl Source {
         Ok(Box::pin(self.session().retry_offsets(&all, bound)).await?)
     }
 
-    /// Batches of one partition; it waits for them if `bytes` exceeds 1, and for the source's quota.
-    /// The row has no error, unless the offset is out of range.
+    /// Fetches batches of one partition. It waits for the source's quota, and for records if
+    /// `bytes` exceeds 1. The row has no error, unless the offset is out of range.
     pub(super) async fn read(
         &self,
         topic: &TopicInfo,
@@ -183,7 +185,8 @@ impl Source {
         self.quota.is_felt()
     }
 
-    /// `None` unless the source is Purlin, and allows the command.
+    /// Sends a mirror command to the source. Returns `None` unless the source is Purlin and allows
+    /// the command.
     pub(super) async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         mirror: &str,
@@ -205,7 +208,7 @@ impl Source {
         Ok(all.into_iter().flatten().map(|lineage| (lineage.topic, lineage)).collect_tree())
     }
 
-    /// `None` if there is none to copy.
+    /// The source's schema registry, or `None` if there is none to copy.
     pub(super) async fn registry(&self) -> Result<Option<Registry>> {
         let outside = parse(&self.settings.login)?.1;
         if self.settings.without_schemas {

@@ -1,7 +1,7 @@
 //! How many bytes a mirror would copy, including those that only the source's object store has.
 //!
-//! Purlin reports the size of its remote tier. Kafka tells only where its local log starts, so the
-//! offsets before that count with the topic's mean size.
+//! Purlin reports the size of its remote tier. Kafka reports only where its local log starts, so
+//! the earlier (evicted) offsets are estimated from the topic's mean record size.
 
 use super::{Source, Topics};
 use crate::api::TopicSize;
@@ -31,7 +31,7 @@ struct Extent {
     start: Offset,
     local_start: Offset,
     end: Offset,
-    /// Of its largest replica.
+    /// The local size of the partition's largest replica.
     local_bytes: u64,
 }
 
@@ -48,7 +48,7 @@ struct Sample {
     bytes: u64,
 }
 
-/// Fills in the sizes. One that cannot be found stays unknown.
+/// Fills in the `bytes` of each row. A size that cannot be found stays `None`.
 pub(crate) async fn measure(
     source: &Source,
     topics: &Topics,
@@ -91,7 +91,8 @@ pub(crate) async fn measure(
     futures::stream::iter(rows).map(measure).buffer_unordered(TOPICS_AT_ONCE).count().await;
 }
 
-/// Empty for a Kafka without tiered storage, which would take the question for one about a time.
+/// The local log start of each partition. The result is empty for a Kafka without tiered storage,
+/// which would read the request as a lookup by timestamp.
 async fn local_starts(source: &Source, topics: &Topics) -> crate::error::Result<Offsets> {
     let connection = source.cluster.any_connection().await?;
     if connection.version_of::<ListOffsetsRequest>(i16::MAX) < Some(LOCAL_START_VERSION) {
@@ -128,7 +129,7 @@ async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Opt
     (0..).zip(extents).map(bytes).sum()
 }
 
-/// The first evicted records, unless the local ones are enough.
+/// Measures the first evicted records, unless the local ones are enough for a mean.
 async fn sample(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<Sample> {
     if local(extents).bytes >= SAMPLE_BYTES as u64 {
         return None;
@@ -144,7 +145,7 @@ async fn sample(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Optio
     Some(sample)
 }
 
-/// `None` if no record shows how large the evicted ones are.
+/// Estimates the topic's size. Returns `None` if no record shows how large the evicted ones are.
 fn estimate(extents: &[Extent], sample: Sample) -> Option<u64> {
     let local = local(extents);
     let evicted: u128 = extents.iter().map(|extent| u128::from(extent.evicted())).sum();

@@ -1,4 +1,5 @@
-//! Finds out what the source hides from the mirror's login. Its lists omit such items without a word.
+//! Finds out what the source hides from the mirror's login, because its listings silently omit such
+//! items.
 
 use super::{Source, is_denied};
 use crate::api::items::{Item, ItemState};
@@ -31,7 +32,8 @@ async fn denials(source: &Source) -> Result<Option<Vec<Acl>>> {
     }
 }
 
-/// Only a login that may describe the cluster is shown the groups that are closed to it.
+/// A gap if the source's list of groups may be incomplete. Only a login that may describe the
+/// cluster is also shown the groups that it may not describe.
 pub(crate) async fn groups(source: &Source) -> Result<Option<Item>> {
     let cause = "the source lists only the groups that the mirror's user may describe; allow it Describe on the source cluster";
     Ok(denials(source).await?.is_none().then(|| Item::left_out("groups", cause)))

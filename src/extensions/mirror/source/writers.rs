@@ -1,7 +1,8 @@
 //! Infers from a topic's recent writes whether a producer may still be running at the source.
 //!
-//! A topic is quiet once it has been silent for longer than its producers used to pause. The records'
-//! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.
+//! A topic is quiet once it has been silent for longer than its producers used to pause. The
+//! records' timestamps show those pauses. Producers can choose any timestamp, so the director also
+//! records when the topics' end offsets move.
 
 use super::{Source, Topics};
 use crate::api::items::{Item, ItemState};
@@ -13,12 +14,13 @@ use purlin_client_core::bulk::{self, BROKER_TIMEOUT_MS, Bulk, PARTITIONS_PER_REQ
 use purlin_client_core::requests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Older writes say nothing about a running producer.
+/// How far back writes are considered. Older writes say nothing about a running producer.
 const WINDOW_MS: i64 = 900_000;
-/// A single pause up to this long is waited out. Longer ones count only if they are the rule.
+/// A single pause up to this long is waited out. Longer pauses count only if they recur.
 const SHORT_MS: i64 = 12_000;
 /// The distance between the most recent probes, by which a pause can be underestimated.
 const STEP_MS: i64 = 1_000;
+/// The pause that is assumed for a slow producer whose writes a faster one may have hidden.
 const HIDDEN_PAUSE_MS: i64 = 4_600;
 const PAUSES_MAX: usize = 8;
 const REGULAR_PAUSES_MIN: usize = 4;
@@ -34,7 +36,8 @@ pub(crate) struct Rhythm {
 }
 
 impl Rhythm {
-    /// `probes` go back in time. Each has its age, and the age of the first write since then.
+    /// Derives the pauses from timestamp lookups, latest first. Each of the `probes` has the age
+    /// that was looked up, and the age of the first write since then.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
         let mut rhythm = Self::default();
         let mut later = None;
@@ -99,12 +102,12 @@ struct Watched {
     rhythm: Rhythm,
 }
 
-/// When the director saw each topic's ends move, on its monotonic clock.
+/// When the director saw each topic's end offsets move, on its monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Sightings(BTreeMap<String, Watched>);
 
 impl Sightings {
-    /// `ends` has the sum of each topic's ends.
+    /// Records one observation. `ends` has the sum of each topic's end offsets.
     pub(crate) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
         self.0.retain(|topic, _| ends.contains_key(topic));
         for (topic, ends) in ends {
@@ -171,7 +174,8 @@ async fn first_writes(
     Ok(found)
 }
 
-/// The rhythm of each topic with recent timestamps. It reads no records, so no quota on bytes delays it.
+/// The rhythm of each topic with recent timestamps. It reads no records, so no quota on bytes
+/// delays it.
 pub(crate) async fn probe(
     source: &Source,
     topics: &Topics,

@@ -1,7 +1,9 @@
-//! Copies ACLs, and the users and memberships of a Purlin source. It changes only those that it has added.
+//! Copies ACLs, and the users and memberships of a Purlin source. It changes only those that it has
+//! added.
 //!
-//! An entry that an earlier mirror or the operator added is named when the source revokes it, and
-//! not removed: its team may have moved here, and be cleaning up at the source.
+//! If the source revokes an entry that an earlier mirror or the operator added, it is reported and
+//! not removed: its applications may have moved here, and their owners be cleaning up at the
+//! source.
 
 use super::memberships;
 use crate::api::items::{Item, ItemState};
@@ -20,7 +22,7 @@ use purlin_security::access::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why an ACL of the source stays there.
+/// Why an ACL of the source is not copied, if it is not.
 fn exclusion(acl: &Acl) -> Option<&'static str> {
     use Operation::{Describe, DescribeConfigs, IdempotentWrite, Write};
     match (acl.resource_type, acl.permission, acl.operation) {
@@ -94,7 +96,8 @@ impl<'a> Plan<'a> {
         self.items.push(item);
     }
 
-    /// The teams of the `opened` topics have moved, and may clean up or fence the source.
+    /// Plans the changes to ACLs. Those of the `opened` topics are left alone: these are cut over,
+    /// and their owners may clean up or fence the source.
     fn acls(&mut self, theirs: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
         let mirror = self.mirror;
         let own = self.rules.acls();
@@ -109,7 +112,7 @@ impl<'a> Plan<'a> {
             PatternType::Literal => acl.name == WILDCARD || mirror.settings.selects(&acl.name),
             PatternType::Prefixed => covered(acl, selected),
         };
-        // Denials first, because a long list takes several entries.
+        // Denials are added first, because a long list takes several metadata entries.
         let mut wanted = Vec::from_iter(theirs.iter().filter(follows).filter(is_relevant));
         wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
@@ -182,7 +185,8 @@ impl<'a> Plan<'a> {
             credential.as_ref().is_some_and(|stored| stored.check(*by).is_ok())
         });
         if is_ours && is_readable && own != theirs {
-            // A removal gives up the user, and its other credential claims it again.
+            // Removals come first: a removal ends the mirror's ownership of the user, and setting a
+            // credential restores it.
             let gone = own.keys().filter(|mechanism| !theirs.contains_key(*mechanism));
             self.changes.extend(
                 gone.map(|by| Change::RemoveCredential { user: user.to_owned(), mechanism: *by }),
@@ -229,14 +233,15 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// A mirror that does not exist yet, with what it would take for its own.
+/// A mirror that does not exist yet, with the entries that it would treat as added by itself.
 #[derive(Default)]
 pub(crate) struct Preview {
     pub(crate) mirror: Mirror,
     pub(crate) added_memberships: Notes,
 }
 
-/// With a `preview` of a mirror that does not exist yet, it changes nothing.
+/// Copies ACLs, users and memberships, and returns their items. With a `preview` of a mirror that
+/// does not exist yet, it changes nothing.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,

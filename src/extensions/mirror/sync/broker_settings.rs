@@ -1,5 +1,5 @@
-//! Compares the broker settings that applications depend on. They apply to a whole cluster, so a mirror
-//! names them and copies none.
+//! Compares the broker settings that applications depend on. They apply to a whole cluster, so a
+//! mirror reports differences and copies nothing.
 
 use super::access;
 use crate::api::items::{AUTHORIZER_ITEM, Item, ItemState};
@@ -23,7 +23,7 @@ const KEPT: &str = purlin_settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
-/// Its older forms, with their milliseconds.
+/// The older forms of `log.retention.ms`, each with the milliseconds in its unit.
 const RETENTION_UNITS: [(&str, i64); 2] =
     [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
 /// Before Kafka 3.6, this one setting is both bounds.
@@ -31,18 +31,18 @@ const DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 const BOUNDS: [&str; 2] =
     ["log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms"];
 
-/// Which value here serves every application of the source.
+/// How a setting's value here must relate to the source's for every application to keep working.
 #[derive(Clone, Copy)]
 enum Need {
-    /// A negative number stands for no limit.
+    /// The value must be no lower. A negative number stands for no limit.
     AtLeast,
     AtMost,
-    /// True, if it is true at the source.
+    /// The value must be true if it is true at the source.
     Enabled,
     Same,
-    /// A list with each of the source's entries.
+    /// The list must contain each of the source's entries.
     Includes,
-    /// Any, but applications can notice a difference.
+    /// Any value works, but applications can notice a difference.
     Any,
 }
 
@@ -104,7 +104,8 @@ const RULES: &[(&str, Need, &str)] = &[
 struct Value {
     text: String,
     is_set: bool,
-    /// Kafka shows that its authoriser's settings are set, but not to what.
+    /// Whether `text` is a guess. Kafka shows that its authoriser's settings are set, but not to
+    /// what.
     is_guessed: bool,
 }
 
@@ -128,8 +129,8 @@ impl Need {
     }
 }
 
-/// Gives the values of older settings to those that replace them. An old default that an upgrade has
-/// stored still counts as a default, because nobody chose it.
+/// Gives the values of older settings to those that replace them. An old default that an upgrade
+/// has stored still counts as a default, because nobody chose it.
 fn modernised(mut values: Values) -> Values {
     for (key, scale) in RETENTION_UNITS {
         if let Some(old) = values.remove(key)
@@ -179,13 +180,14 @@ fn may_deny_by_default(values: &Values) -> bool {
         .is_none_or(|value| value.is_guessed || !value.text.eq_ignore_ascii_case("true"))
 }
 
-/// A difference between two products' defaults is only noted, since nobody has asked for either value.
-/// So is a value that is less strict here, since every application works with it.
+/// Returns an item for each compared setting. A difference between two products' defaults is only
+/// noted, since nobody has asked for either value. So is a value that is less strict here, since
+/// every application works with it.
 fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     let own = modernised(own);
     let mut theirs = modernised(theirs);
     let authorises = [&own, &theirs].map(has_authorizer);
-    // Kafka lists it only where it is set.
+    // Kafka lists this setting only where it is set.
     theirs.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
         text: "false".to_owned(),
         is_set: false,

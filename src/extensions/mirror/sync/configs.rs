@@ -18,13 +18,13 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(crate) struct Configs {
     pub(crate) copied: ConfigMap,
-    /// Each as `KEY=VALUE`, with the reason.
+    /// The configs that are not copied, each as `KEY=VALUE`, with the reason.
     pub(crate) left: Vec<String>,
-    /// The same for values that someone chose, and that are not valid here.
+    /// The configs whose values Purlin does not support, in the same form.
     pub(crate) refused: Vec<String>,
 }
 
-/// For a topic whose configs are unknown.
+/// Configs that delete no records, for a topic whose real configs are unknown.
 pub(crate) fn keep_everything() -> ConfigMap {
     Tree::of(
         [(CLEANUP_POLICY, "delete"), (RETENTION_BYTES, "-1"), (RETENTION_MS, "-1")]
@@ -32,7 +32,8 @@ pub(crate) fn keep_everything() -> ConfigMap {
     )
 }
 
-/// Topics whose configs the mirror's user may not read are left out.
+/// Reads the configs of the source's topics. Topics whose configs the mirror's user may not read
+/// are left out.
 pub(crate) async fn read(
     source: &Source,
     topics: &Topics,
@@ -46,7 +47,8 @@ pub(crate) async fn read(
         )?;
         for (name, found) in listed {
             let mut configs = sort(found, state);
-            // Offsets are kept, so dead letters and sinks' positions from before a restore hold for the copy too.
+            // Offsets are kept, so dead letters and sinks' positions from before a restore hold for
+            // the copy too.
             let own = hidden.remove(&name).into_iter().flat_map(|configs| configs.own);
             configs.copied.extend(own.filter(|(key, value)| {
                 HIDDEN_CONFIGS.contains(&key.as_str()) && state.accepts_topic_config(key, value)
@@ -67,7 +69,8 @@ async fn describe(
     Ok(described(Resource::Topic, response)?)
 }
 
-/// Before Kafka 3.6, one config bounds timestamps both ways. Until 4.0, it applies where the others have no limit.
+/// Before Kafka 3.6, one config bounds timestamps both ways. Until 4.0, it applies where the others
+/// have no limit.
 fn split_timestamp_bound(effective: &mut ConfigMap) {
     let Some(both) = effective.remove("message.timestamp.difference.max.ms") else { return };
     for key in [MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS] {

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The topics in which each of the source's groups has a position.
 pub(crate) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-/// Returns what is not copied, of the groups that read the topics `copying`. With a `preview` of a mirror
-/// that does not exist yet, it changes nothing.
+/// Copies the configs of the groups that read the topics `copying`, and returns items for those
+/// that are not copied. With a `preview` of a mirror that does not exist yet, it changes nothing.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,
@@ -117,8 +117,8 @@ fn plan(
     let before = Configs { own, copied };
     let broker = image.config_layers(None, host.node, &host.statics);
     let validate = |values: &ConfigMap| {
-        // A source does not tell with whose rights it writes letters. So the mirror directs no
-        // records anywhere, and uses nobody's rights.
+        // A source does not report with whose rights it writes dead letters. So with ACLs enabled,
+        // the mirror copies no config that would write records with a user's rights.
         let copies = DEAD_LETTER_COPY.get(&Only(Some(values)));
         let has_topic = values.get(DEAD_LETTER_TOPIC.name).is_some_and(|topic| !topic.is_empty());
         let is_new =

@@ -44,9 +44,9 @@ pub(crate) struct SourceGroups {
     listed: BTreeMap<String, GroupListing>,
     groups: Vec<Group>,
     shares: Vec<ShareGroup>,
-    /// Why the other listed groups cannot be read.
+    /// The listed groups that cannot be read, each with the cause.
     closed: BTreeMap<String, String>,
-    /// Present if the list may be incomplete.
+    /// A gap, if the source's list of groups may be incomplete.
     unlisted: Option<Item>,
 }
 
@@ -88,7 +88,8 @@ impl SourceGroups {
         self.closed.contains_key(group)
     }
 
-    /// Which topics these groups read is unknown, so they concern all.
+    /// The gaps for groups that cannot be read or listed. Their topics are unknown, so the gaps
+    /// concern all topics.
     pub(crate) fn gaps(&self) -> Vec<Item> {
         let gap = |(group, cause): (&String, _)| {
             Item::left_out(group_items::name(group), format!("its offsets are not copied: {cause}"))
@@ -233,7 +234,7 @@ async fn limits(
     let topics = followed();
     let image = task.node.image();
     let limit = |partition_id @ (id, index): PartitionId| {
-        // Offsets in a log that does not continue the copy mean other records.
+        // If the source's log does not continue the copy, its offsets refer to other records.
         let is_current = !required.is_empty()
             || board.partitions.get(&partition_id).is_some_and(|progress| progress.is_current);
         let copied = ends.get(&partition_id).filter(|_| is_current).map(|end| end.committed);
@@ -248,8 +249,9 @@ async fn limits(
     Ok(topics.iter().map(of_topic).collect_tree())
 }
 
-/// Returns the groups of the topics that are not cut over. If topics are `required`, it copies only those,
-/// and fails unless all of their leaders respond.
+/// Copies the groups' positions and configs, and returns items for the groups of the topics that
+/// are not cut over. If topics are `required`, it copies only the positions in those, and fails
+/// unless all of their leaders respond.
 pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
     let theirs = SourceGroups::read(source).await?;
     let image = task.node.image();
@@ -267,8 +269,8 @@ pub(crate) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> 
     Ok(items)
 }
 
-/// In a promoted topic, only a group that is in use at the source gets new positions, so that one
-/// which is deleted here stays deleted.
+/// Sends the source's positions to the coordinators here. In a promoted topic, only a group that is
+/// in use at the source gets new positions, so that one which is deleted here stays deleted.
 async fn write(
     task: &Task,
     theirs: &SourceGroups,
@@ -312,7 +314,8 @@ async fn write(
     Ok(failed)
 }
 
-/// A group's positions in the partitions that have a limit. Those below a log's start mean that start.
+/// A group's positions in the partitions that have a limit. A position below the log start is
+/// raised to it.
 fn offsets_of<'a>(
     image: &'a Image,
     all: &Positions,
@@ -354,7 +357,8 @@ async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
     task.node.on_data(export).await
 }
 
-/// A coordinator keeps what clients have committed here, so only its positions tell which groups follow.
+/// Compares the stored positions with the source's, and returns the groups' items. A coordinator
+/// keeps what clients have committed here, so a position that was sent may not have been applied.
 async fn read_back(
     task: &Task,
     theirs: &SourceGroups,
@@ -426,8 +430,8 @@ fn below(position: SharePosition, end: Offset) -> SharePosition {
     SharePosition { start: position.start.min(end), finished, ..position }
 }
 
-/// Lowers this cluster's groups to where the topics were last truncated. If it `reclaims` them, they
-/// follow the source again.
+/// Lowers the positions of this cluster's groups to where the topics were last truncated. With
+/// `reclaims`, the groups follow the source again.
 pub(crate) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result<()> {
     // A share group cannot pass the end of a log, unless that is truncated.
     let Some(mut positions) = export(task, reclaims).await? else {
@@ -506,7 +510,7 @@ async fn send(
     Ok(outcomes.into_iter().flatten().collect_tree())
 }
 
-/// On the group's coordinator. Returns a refusal that a retry would not change.
+/// Stores a group's positions, on its coordinator. Returns a refusal that a retry would not change.
 pub(crate) async fn store(
     task: &Task,
     copy: Copy,
@@ -558,7 +562,8 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
         }
         let has_moved =
             (has_joined || is_redrive) && own.is_some() && copy.mode != CopyMode::Override;
-        // After a failback every group has been here. What either side has finished stays finished.
+        // After a failback, every group has had members here. Records that either cluster has
+        // finished stay finished.
         let merges =
             is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
         let has_news =

@@ -9,7 +9,8 @@ use purlin_client_core::bulk::Bound;
 use purlin_metadata::state::mirror::Step;
 use std::collections::BTreeMap;
 
-/// The promoted partitions whose source has got more records.
+/// Describes the promoted partitions whose source has got more records, and marks their topics as
+/// overrun.
 pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     let image = task.node.image();
     let links: BTreeMap<_, _> = image
@@ -38,7 +39,8 @@ pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
         overrun.extend((!link.is_overrun).then_some(*id));
     }
     if !problems.is_empty() {
-        // The source's host names may have just been pointed at this cluster, whose ends are beyond the forks.
+        // The source's host names may have just been pointed at this cluster, whose ends are beyond
+        // the forks.
         source.confirm().await?;
     }
     overrun.dedup();

@@ -1,5 +1,5 @@
-//! Copies the memberships of groups from a Purlin source. As with ACLs, it removes only those that it
-//! has added, and names any other that the source has revoked.
+//! Copies users' memberships of ACL groups from a Purlin source. As with ACLs, it removes only
+//! those that it has added, and reports any other that the source has revoked.
 
 use crate::api::Command;
 use crate::api::items::Item;
@@ -15,7 +15,8 @@ pub(crate) fn name_of(Membership { user, group }: &Membership) -> String {
     format!("membership:{group}:{user}")
 }
 
-/// `None` if the source stores none, or hides them. It then hides its ACLs too, which is a gap already.
+/// The source's memberships, or `None` if it stores none or hides them. A source that hides them
+/// also hides its ACLs, which is a gap already.
 pub(crate) async fn read(
     source: &Source,
 ) -> std::result::Result<Option<BTreeSet<Membership>>, purlin_client_core::Error> {
@@ -28,7 +29,8 @@ pub(crate) async fn read(
     }
 }
 
-/// For a failback: those that the source's mirror of this name has added, which came from here.
+/// The memberships that the source's mirror of this name has copied from here. A failback needs
+/// them.
 pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
     // An older release does not know the command.
     if read(source).await?.is_none() {
@@ -40,7 +42,7 @@ pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
 /// This cluster's side of the comparison. Pure.
 pub(crate) struct Target<'a> {
     pub(crate) own: &'a Memberships,
-    /// The keys of those that the mirror has added.
+    /// The keys of the memberships that the mirror has added.
     pub(crate) added: &'a Notes,
     /// The names of the items that both clusters have had.
     pub(crate) shared: &'a Notes,

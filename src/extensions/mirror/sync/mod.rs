@@ -1,4 +1,5 @@
-//! Copies or compares all that is not a record: topics, groups, access rights, settings and schemas.
+//! Copies or compares all that is not a record: topics, groups, access rights, settings and
+//! schemas.
 
 pub(crate) mod access;
 pub(crate) mod broker_settings;

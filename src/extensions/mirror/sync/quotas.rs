@@ -1,4 +1,5 @@
-//! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
+//! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own
+//! clients.
 
 use crate::api::items::{Item, ItemState};
 use crate::error::Result;

@@ -1,5 +1,5 @@
-//! How the position of a queue's redrive follows. It lies in the dead-letter topic, but describes
-//! the records of the queue's own topics, so it moves when they do.
+//! Decides when the position of a queue's redrive is copied. That position is in the dead-letter
+//! topic, but describes records of the queue's own topics, so it is cut over together with them.
 
 use super::group_configs::Readers;
 use super::late_writes;
@@ -12,7 +12,8 @@ use purlin_metadata::Image;
 use purlin_metadata::state::mirror::Link;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A redrive advances its group without joining it, in either cluster. So its positions are merged.
+/// Whether this is a redrive's group. A redrive advances it without joining it, in either cluster,
+/// so the two clusters' positions are merged.
 pub(crate) fn advances_unjoined(group: &str) -> bool {
     group.starts_with(REDRIVE_PREFIX)
 }
@@ -51,14 +52,15 @@ impl Redrives {
         self.needed.contains(topic)
     }
 
-    /// Whether it cannot have run here, so that it also follows the source backwards.
+    /// Whether the redrive cannot have run here, so that its position may also follow the source
+    /// backwards.
     pub(crate) fn is_at_source(&self, image: &Image, group: &str) -> bool {
         self.targets.contains_key(group)
             && self.links(image, group).all(|found| found.is_some_and(|link| link.phase.copies()))
     }
 
-    /// Looks for late writes at the source. Call it after reading the positions, which may count them.
-    /// It fails only in a promotion, which cannot leave a position for the next pass.
+    /// Looks for late writes at the source. Call it after reading the positions, which may count
+    /// them. It fails only in a promotion, which cannot leave a position for the next pass.
     pub(crate) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
         let image = task.node.image();
         let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);

@@ -1,4 +1,5 @@
-//! Copies the source's schema registry. Until the mirror ends, this one assigns no ids of its own.
+//! Copies the source's schema registry. Until the mirror ends, the local registry assigns no ids of
+//! its own.
 
 use crate::api::items::Item;
 use crate::error::{Error, Result};
@@ -67,7 +68,7 @@ fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
             .iter()
             .map(|subject| Item::noted(format!("subject:{subject}"), "only this cluster has it")),
     );
-    // A subject's first cause stands for the others.
+    // Only the first item of each subject is kept.
     let mut seen = BTreeSet::new();
     items.retain(|finding| seen.insert(finding.name.clone()));
     items.extend(
@@ -78,7 +79,8 @@ fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
     items
 }
 
-/// Returns the subjects, and the number of their versions. Fails only if the source is lost.
+/// Copies the schemas, and returns the subjects' items and the number of their versions. Fails only
+/// if the source is lost.
 pub(crate) async fn copy(
     task: &Task,
     source: &Source,
@@ -126,7 +128,8 @@ fn has_gaps(task: &Task) -> bool {
     readiness::notes(task, Sheet::Gaps).keys().any(|name| name.starts_with("subject"))
 }
 
-/// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was never readable.
+/// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was
+/// never readable.
 pub(crate) async fn prepare_release(task: &Task) -> Result<()> {
     let is_unheld = task
         .mirror(&task.node.image())

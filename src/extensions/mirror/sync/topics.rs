@@ -27,13 +27,13 @@ use tokio::time::sleep;
 /// The source's topics at one moment.
 pub(crate) struct SourceTopics {
     source: String,
-    /// Those that the mirror has, or is to create.
+    /// The topics that the mirror has, or is to create.
     pub(crate) selected: Topics,
     pub(crate) configs: BTreeMap<String, Configs>,
     pub(crate) lineages: BTreeMap<TopicId, Lineage>,
     /// The topics and configs that cannot be copied.
     pub(crate) items: Vec<Item>,
-    /// A topic that matches, and that the source copies from this cluster.
+    /// A selected topic that the source itself mirrors from this cluster.
     pub(crate) cycle: Option<String>,
 }
 
@@ -97,6 +97,7 @@ impl SourceTopics {
         Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
     }
 
+    /// The gaps for the selected topics that have no copy yet.
     pub(crate) fn uncreated(&self, image: &Image) -> Vec<Item> {
         let missing = self.selected.keys().filter(|name| image.topic_by_name(name).is_none());
         missing.map(|name| gap(name, "it has no copy yet; see purlin mirror describe")).collect()
@@ -133,7 +134,8 @@ impl SourceTopics {
                 .iter()
                 .map(|partition| partition.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
-            // The placeholders of unreadable configs are not copied ones, so clients may change them.
+            // The placeholders of unreadable configs are not copied ones, so clients may change
+            // them.
             config_keys: self
                 .configs
                 .get(&theirs.name)
@@ -143,7 +145,8 @@ impl SourceTopics {
         }
     }
 
-    /// Returns the topics and configs that are not copied.
+    /// Creates and updates the copies. Returns items for the topics and configs that are not
+    /// copied.
     pub(crate) async fn apply(&self, task: &Task) -> Result<Vec<Item>> {
         let mut failed = [self.items.clone(), self.create(task, false).await?].concat();
         for part in Vec::from_iter(self.selected.values()).chunks(ROWS_MAX) {
@@ -250,7 +253,8 @@ impl SourceTopics {
                 });
             }
             match self.configs.get(&theirs.name) {
-                // Earlier releases listed the placeholders.
+                // Earlier releases listed the placeholder configs as copied. Those keys are
+                // dropped.
                 None if link.config_keys.iter().eq(configs::keep_everything().keys()) => {}
                 None => origin.config_keys.clone_from(&link.config_keys),
                 Some(Configs { copied, .. }) => {
@@ -325,7 +329,7 @@ fn gap(topic: &str, cause: impl Into<String>) -> Item {
     Item::of_topic(ItemState::LeftOut, "topic", topic, cause)
 }
 
-/// For a selected topic of the source whose name is taken here.
+/// The item for a selected topic of the source whose name is taken here.
 fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
     let name = topic.name.as_str();
     let mirrors = image.state().mirrors();
@@ -402,7 +406,8 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     found.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }
 
-/// A topic that had no id is retired by its name, which a new topic can have too.
+/// The gaps for topics whose copy was deleted here, and which had no id at the source. Such a topic
+/// is remembered only by its name, which a new topic can have too.
 fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "its copy was deleted here after the cut-over, and the source may have a new topic of this name; waive it if its records are not needed, or create another mirror for it";
     let Ok(mirror) = task.mirror(image) else { return Vec::new() };
@@ -419,7 +424,8 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     found.map(|name| gap(name, cause)).collect()
 }
 
-/// Drops the items whose topics are known to be empty at the source. A consumer can create such a topic.
+/// Drops the items whose topics are known to be empty at the source. A consumer can create such a
+/// topic.
 async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
     let names = items.iter().flat_map(|gap| &gap.topics);
     let theirs: Topics =
@@ -451,7 +457,8 @@ pub(crate) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>
     Ok(items)
 }
 
-/// The copies without a source, the sources whose copy was given up, and a selection of nothing.
+/// The gaps for copies whose source topic is gone, for source topics whose copy was failed over and
+/// deleted, and for patterns that select no topic at all.
 fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
     let mut items = Vec::new();
     let mirror = &task.name;
@@ -486,7 +493,8 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
     items
 }
 
-/// An id can be used again once every node has dropped all that it kept under it.
+/// Waits until every node has applied the deletions so far, because only then can a deleted topic's
+/// id be used again.
 async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
     for (node, applied) in image.brokers().map(|broker| (broker.id, image.applied_count())) {
         if !image.is_alive(node)
@@ -502,12 +510,12 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
             ));
         }
     }
-    // For the coordinators, which follow the metadata on their own.
+    // This gives time to the coordinators, which follow the metadata on their own.
     sleep(ROUND_INTERVAL).await;
     Ok(())
 }
 
-/// The refused items, by name.
+/// Proposes a command to the controller. Returns the cause of each refusal, by topic name.
 pub(crate) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
     let names: Vec<_> = if let Command::AlterConfigs(alter) = &command {
         let name = |alteration: &ConfigAlteration| match &alteration.resource {
