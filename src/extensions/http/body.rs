@@ -17,20 +17,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Bytes of one body, after decompression.
+/// The most bytes in one body, after decompression.
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A handler makes record batches of a body, and holds both.
+/// How many times a body is in memory: a handler makes record batches of it, and holds both.
 const COPIES: usize = 2;
 
-/// For a whole body, and between two chunks of a stream.
+/// The time limit for a whole body, and between two chunks of a stream.
 const TRANSFER_MAX: Duration = Duration::from_secs(60);
 
-/// How often a stalled body looks whether others wait for its memory.
+/// How often a stalled body checks whether other requests wait for its memory.
 const STALL_CHECK: Duration = Duration::from_secs(1);
 
-/// A large body is kept in pieces of this size until it is whole, so that it holds what it has
-/// reserved.
+/// A large body is kept in pieces of this size until it is complete, so that it takes no more
+/// memory than it has reserved.
 const PIECE_BYTES: usize = 16 * 1024;
 
 /// A body that is read chunk by chunk. Its reader reserves memory for what it keeps.
@@ -39,7 +39,8 @@ pub struct BodyStream {
     gzip: Option<Box<Gunzip>>,
     memory: Arc<Memory>,
     metrics: Arc<Metrics>,
-    /// When the wait for a chunk began, or compressed bytes last arrived. Those may yield no chunk yet.
+    /// When the wait for a chunk began, or compressed bytes last arrived. Those may yield no chunk
+    /// yet.
     moved: Instant,
 }
 
@@ -137,8 +138,8 @@ impl BodyStream {
         timeout(TRANSFER_MAX, self.decoded()).await.map_err(|_| too_slow())?
     }
 
-    /// As [`Self::chunk`], for a reader that holds `charge`. It fails at the deadline, or if the client
-    /// has stalled while others wait for memory.
+    /// As [`Self::chunk`], for a reader that holds `charge`. It fails at the deadline, or if the
+    /// client has stalled while others wait for memory.
     pub(crate) async fn chunk_by(
         &mut self,
         deadline: Instant,
@@ -147,7 +148,7 @@ impl BodyStream {
         self.moved = Instant::now();
         loop {
             let check = (self.moved + STALL).max(Instant::now() + STALL_CHECK);
-            // First, because a chunk that is ready wins against a timeout.
+            // The deadline is checked first, because a chunk that is ready wins against a timeout.
             if Instant::now() >= deadline {
                 return Err(if charge.has_waited() {
                     self.memory.refuse_body()

@@ -20,7 +20,7 @@ pub(crate) struct Arrival {
 /// A request. Its handler is dropped if the client disconnects.
 pub struct Call {
     head: Parts,
-    /// Locked, because a body alone cannot be shared between threads.
+    /// The body is behind a mutex, because it cannot otherwise be shared between threads.
     body: Mutex<Body>,
     names: Vec<String>,
     caller: Caller,
@@ -38,7 +38,7 @@ impl Call {
         Self { head, body: Mutex::new(body), names, caller, arrival }
     }
 
-    /// A copy, for a handler that runs again.
+    /// A copy of the request without its body, for a handler that may run twice.
     pub(crate) fn without_body(&self) -> Self {
         let names = self.names.clone();
         Self::new(self.head.clone(), Body::empty(), names, self.caller.clone(), self.arrival)

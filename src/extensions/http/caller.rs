@@ -46,8 +46,9 @@ impl Caller {
         self.port.sessions().open(self.port.host(), self.identity()).await
     }
 
-    /// A session for reading `topic`, which thousands of browsers may share. Brokers see their network's
-    /// address, so the reader must go on checking its own right with [`Self::ended`].
+    /// A session for reading `topic`, which thousands of browsers may share. Brokers see only the
+    /// address of the browsers' network, so the reader must go on checking its own right with
+    /// [`Self::ended`].
     pub async fn reading_session(&self, topic: &str, decodes: bool) -> Result<Arc<Session>, Error> {
         self.require(Operation::Read, Resource::topic(topic))?;
         // Only brokers check the rights to schemas.

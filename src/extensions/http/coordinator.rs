@@ -8,7 +8,8 @@ use purlin_client_core::coordinator::Coordinator;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first group of a cluster waits for the offsets topic to be created.
+/// How long a request waits for a coordinator. The first group of a cluster waits for the offsets
+/// topic to be created.
 pub(crate) const COORDINATOR_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn coordinator(

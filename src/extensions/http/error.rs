@@ -82,7 +82,8 @@ impl Error {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "busy", message, next)
     }
 
-    /// [`crate::Memory`] makes and counts these.
+    /// The error for a request that got no memory. [`crate::Memory`] creates and counts these
+    /// errors.
     pub(crate) fn out_of_memory() -> Self {
         let mut error = Self::busy("this node's memory for HTTP is in use");
         error.0.is_out_of_memory = true;
@@ -103,7 +104,7 @@ impl Error {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown", message, next)
     }
 
-    /// For a change that was made, but whose large response found no memory.
+    /// The error for a change that was made, but whose large response found no memory.
     pub fn response_lost(cause: ResponsePoolBusy) -> Self {
         Self::outcome_unknown(format!("the request may have taken effect, but {cause}"))
     }

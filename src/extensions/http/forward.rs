@@ -1,7 +1,7 @@
-//! One request and its response between two nodes.
+//! Forwards a request to another node, and defines the format of the request and its response.
 //!
-//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A last
-//! byte confirms that the forwarding node has delivered the response to its client.
+//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A
+//! last byte confirms that the forwarding node has delivered the response to its client.
 
 use crate::{Caller, Error, Response};
 use axum::http::request::Parts;
@@ -19,13 +19,14 @@ use tokio::time::timeout;
 const HEAD_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Longer than any wait that a request may ask for.
+/// The time limit for a forwarded request. It is longer than any wait that a request may ask for.
 pub(crate) const EXCHANGE_MAX: Duration = Duration::from_secs(90);
 
 /// A request's method, target and scheme, or a response's status; then the headers.
 type Head = (Vec<String>, Vec<(String, String)>);
 
-/// The header with the forwarding node's `purlin.http.advertised.url`, which may be its own.
+/// The header that carries the forwarding node's `purlin.http.advertised.url`, which may differ
+/// between nodes.
 pub(crate) const ADVERTISED_URL: &str = "purlin-advertised-url";
 
 pub(crate) async fn write(
@@ -34,7 +35,7 @@ pub(crate) async fn write(
     headers: &HeaderMap,
     body: &[u8],
 ) -> io::Result<()> {
-    // The login is verified, and the body decompressed.
+    // These headers are dropped, because the login is already verified and the body decompressed.
     let spent =
         [header::AUTHORIZATION, header::COOKIE, header::CONTENT_ENCODING, header::CONTENT_LENGTH];
     let kept = headers.iter().filter(|(name, _)| !spent.contains(name));
@@ -102,7 +103,7 @@ pub(crate) async fn send(
         let mut response = Response::new(body.into());
         *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
         *response.headers_mut() = headers;
-        // Only these responses can have records.
+        // Only a 200 response can have records, whose delivery must be confirmed.
         if response.status() == StatusCode::OK {
             let stop = caller.port().delay_stop();
             Delivery::attach(&mut response, move || {

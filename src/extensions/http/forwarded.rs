@@ -69,7 +69,7 @@ async fn respond(
     let route = routes::find_forwarded(request.method(), request.uri().path())?;
     let result = tokio::select! {
         result = route.call(request, caller, arrival) => result,
-        // The client has left.
+        // The forwarding node closes the connection when its client has left.
         _ = reader.receive() => return None,
     };
     let mut response = result.unwrap_or_else(|error| form.render(error));

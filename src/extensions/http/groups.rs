@@ -1,4 +1,4 @@
-//! The position of a consumer group.
+//! Serves the committed offsets and the lag of a consumer group.
 
 use crate::listing::{render, with_partitions};
 use crate::{Call, Error, Response, json};

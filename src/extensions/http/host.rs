@@ -45,7 +45,7 @@ pub trait Host: Send + Sync {
     /// Whether `purlin.http.allowed.origins` lists this origin.
     fn allows_origin(&self, origin: &str) -> bool;
 
-    /// Whether the settings or the metadata vouch for this host name.
+    /// Whether the settings or the metadata contain this host name.
     fn knows_name(&self, name: &str) -> bool;
 
     /// `purlin.http.advertised.url`.
@@ -58,7 +58,8 @@ pub trait Host: Send + Sync {
     /// may have a limit of its own.
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize);
 
-    /// Applies an address's connection quota, and accounts for a descriptor until the result is dropped.
+    /// Applies an address's connection quota, and accounts for a descriptor until the result is
+    /// dropped.
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>>;
 
     /// A Kafka client whose connections act as `caller`.

@@ -22,6 +22,7 @@ struct Pool {
     throttles: Mutex<BTreeMap<Option<NodeId>, Instant>>,
 }
 
+/// A handle to one session's pool of connections to leaders.
 #[derive(Clone)]
 pub(crate) struct Leaders {
     cluster: Arc<Cluster>,

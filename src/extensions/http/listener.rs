@@ -1,4 +1,4 @@
-//! From a client's request to its handler: the origin, the route, then the login.
+//! Accepts connections, and checks each request's origin, route and login before its handler runs.
 
 use crate::call::Arrival;
 use crate::origin::{self, Page};
@@ -20,7 +20,8 @@ use tokio::net::TcpListener;
 const LIMITS: Limits =
     Limits { connections: || usize::MAX, head_bytes: 56 * 1024, ..Limits::DEFAULT };
 
-/// The labels of the routes that wait for records. They must not take any for a client that has left.
+/// The labels of the routes that wait for records. They must not take any for a client that has
+/// left.
 const POLLS: [&str; 3] = ["read", "receive", "v2_records"];
 
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
@@ -130,7 +131,8 @@ impl Listener {
         }
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
         let caller = match tickets::offered(request.uri()).filter(|_| route.label() == "read") {
-            // As with a token, no browser adds it by itself, so any allowed page may use it.
+            // A browser never adds a ticket by itself, so any allowed page may use one, as with a
+            // token.
             Some(ticket) => {
                 let (caller, scope) =
                     Box::pin(tickets::spend(&self.port, &self.guard, peer, ticket)).await?;

@@ -23,7 +23,8 @@ pub(crate) fn push_array(text: &mut String, rows: impl Iterator<Item = Value>) {
     text.push(']');
 }
 
-/// A JSON object with the members of `others`, which has some, and the array `partitions`.
+/// A JSON object with the members of `others` and the array `partitions`. `others` must not be
+/// empty.
 pub(crate) fn with_partitions(others: &Value, rows: impl Iterator<Item = Value>) -> String {
     let mut text = others.to_string();
     text.pop();

@@ -12,7 +12,8 @@
 //! - Small bodies are charged when they are whole, and never wait for a slow upload.
 //! - Responses get shorter as unsent output nears half of their pool, so slow readers leave memory
 //!   for others.
-//! - A write or a reader never asks for memory that unsent output holds, unless that leaves almost none.
+//! - A write or a reader never asks for memory that unsent output holds, unless that leaves almost
+//!   none.
 
 use crate::Error;
 use bytes::Bytes;
@@ -26,13 +27,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// The largest reservation that counts as small.
 pub(crate) const SMALL_BYTES: usize = 32 * 1024;
 
-/// A response may always have this much.
+/// The lowest size limit that a response gets, however short memory is.
 const OUTPUT_BYTES_MIN: usize = 64 * 1024;
 
-/// How often a waiting write looks whether unsent output has taken what it waits for.
+/// How often a waiting write or reader checks whether unsent output has taken the memory that it
+/// waits for.
 const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A reservation that is larger than its pool takes the whole pool.
+/// The port's memory pools. A reservation that is larger than its pool takes the whole pool.
 #[derive(Debug)]
 pub struct Memory {
     small_bodies: Budget,
@@ -58,7 +60,7 @@ impl Charge {
         self.lease.is_some()
     }
 
-    /// Whether the node has held the body up.
+    /// Whether the body has had to wait for memory.
     pub(crate) fn has_waited(&self) -> bool {
         self.has_waited
     }
@@ -74,7 +76,7 @@ impl Charge {
         (self.lease, self.is_reserved) = (Some(reserved), true);
     }
 
-    /// Keeps `bytes` for as long as a slice of `body` lives.
+    /// Keeps `bytes` reserved for as long as a slice of `body` lives.
     pub(crate) fn attach(self, bytes: usize, body: Bytes) -> Bytes {
         let Some(mut lease) = self.lease else { return body };
         lease.shrink_to(bytes);
@@ -126,7 +128,8 @@ impl Memory {
         if missing == 0 || charge.is_reserved {
             return Ok(());
         }
-        // A larger body would wait for its own bytes, at the head of everybody's queue.
+        // A body that is larger than this pool would wait for memory that it holds itself, and
+        // block the queue.
         let fits = bytes <= self.arrived.bytes();
         if let Some(lease) = fits.then(|| self.arrived.try_take(missing)).flatten() {
             charge.add(lease);
@@ -147,7 +150,7 @@ impl Memory {
         Box::pin(timeout_at(deadline, either)).await.map_err(|_| self.refuse_body())
     }
 
-    /// Counts a body that the lack of memory has made late.
+    /// Counts a body that missed its deadline for lack of memory, and returns its error.
     pub(crate) fn refuse_body(&self) -> Error {
         refusal(&self.refused_bodies)
     }
@@ -213,7 +216,7 @@ impl Memory {
         }
     }
 
-    /// The bytes in each pool.
+    /// The reserved bytes in each pool.
     pub fn held(&self) -> [(Pool, usize); 2] {
         let bodies = self.small_bodies.held() + self.arrived.held() + self.reserve.held();
         [(Pool::HTTP_BODIES, bodies), (Pool::HTTP_RESPONSES, self.responses.held())]

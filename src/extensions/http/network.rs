@@ -4,7 +4,8 @@ use purlin_security::access::{Enforced, Operation, Policy, Resource, Rules, Sess
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
-/// Another node may enforce ACLs that this one does not, or have other super users.
+/// A policy that always enforces ACLs. Another node may enforce ACLs that this one does not, or
+/// have other super users.
 static STRICT: LazyLock<Policy> = LazyLock::new(|| {
     Policy::from_settings(|name| (name == "authorizer.class.name").then_some("standard"))
 });
@@ -17,7 +18,8 @@ fn network(address: IpAddr, bits: u32) -> IpAddr {
     }
 }
 
-/// The caller at the first address of its widest network for which the same ACLs decide on reading `topic`.
+/// The caller at the first address of its widest network for which the same ACLs decide on reading
+/// `topic`.
 pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Session {
     let decisions = |session: &Session| {
         // Nodes may also differ in whether they apply groups.

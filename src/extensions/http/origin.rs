@@ -1,6 +1,7 @@
 //! Which web pages may use the port.
 //!
-//! A browser adds its stored login to any page's requests, and may reach a port that needs none.
+//! A browser adds its stored login to any page's requests, and may reach a port that needs no
+//! login. So the port checks which page sent a request.
 
 use crate::{Error, Response, no_content};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -13,7 +14,7 @@ pub(crate) enum Page {
     /// A program, or a page of the port's own origin.
     None,
     Listed(HeaderValue),
-    /// Allowed only by `*`.
+    /// A page whose origin is allowed only by `*`.
     Unlisted,
 }
 
@@ -24,7 +25,8 @@ pub(crate) fn cross_site(cause: &str) -> Error {
 
 impl From<ForeignHost> for Error {
     fn from(host: ForeignHost) -> Self {
-        // An error in Confluent's format has only the message.
+        // The advice is also in the message, because an error in Confluent's format has no other
+        // text.
         cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause())).next(host.next())
     }
 }
@@ -32,7 +34,8 @@ impl From<ForeignHost> for Error {
 impl Page {
     pub(crate) fn of(headers: &HeaderMap, is_listed: &dyn Fn(&str) -> bool) -> Result<Self, Error> {
         let Some(origin) = headers.get(header::ORIGIN) else {
-            // Images and frames have no `Origin`, and even a GET moves a consumer of Confluent's API.
+            // Images and frames have no `Origin`, and even a GET moves a consumer of Confluent's
+            // API.
             return match headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
                 None | Some(b"none" | b"same-origin") => Ok(Self::None),
                 Some(_) => Err(cross_site("another site has embedded or linked this address")
@@ -46,7 +49,7 @@ impl Page {
         }
     }
 
-    /// Lets the page read a response.
+    /// Adds the CORS headers that let the page read a response.
     pub(crate) fn grant(self, headers: &mut HeaderMap) {
         let text = HeaderValue::from_static;
         let origin = match self {

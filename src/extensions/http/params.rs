@@ -39,8 +39,9 @@ impl Params {
         Ok(Self(all))
     }
 
-    /// As a form means them: the last value of a name counts, an empty one is absent, and bytes
-    /// that are not UTF-8 are replaced. [`Self::text`] cannot fail afterwards.
+    /// Reads the parameters as an HTML form means them: the last value of a name counts, an empty
+    /// one is absent, and bytes that are not UTF-8 are replaced. [`Self::text`] cannot fail
+    /// afterwards.
     #[must_use]
     pub fn lenient(self) -> Self {
         let last: BTreeMap<_, _> = self.0.into_iter().collect_tree();
@@ -98,7 +99,7 @@ impl Params {
         })
     }
 
-    /// A name without a value counts as `true`.
+    /// Reads a boolean. A name without a value counts as `true`.
     pub fn flag(&self, name: &str) -> Result<bool, Error> {
         Ok(self.text(name)? == Some("") || self.choice(name, &["false", "true"])? == Some("true"))
     }

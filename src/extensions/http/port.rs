@@ -25,15 +25,17 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const BUDGET_BYTES_PER_SESSION: u64 = 256 * 1024;
 const SESSIONS_MAX: u64 = 16 * 1024;
 
-/// Listings that are built at once. One caller may have all but two.
+/// The most listings that are built at once. One caller may have all but two.
 const LISTINGS_MAX: usize = 8;
 
-/// A node has one if its port is open, or once another node forwards a request to it.
+/// The state that the HTTP requests of a node share. A node has one if its port is open, or once
+/// another node forwards a request to it.
 pub struct Port {
     host: Arc<dyn Host>,
     policy: Policy,
     memory: Arc<Memory>,
-    /// Apart from `memory`, so that listings never hold up records.
+    /// The memory for responses without records. It is separate from `memory`, so that listings
+    /// never hold up records.
     responses: Responses,
     listings: Turns,
     sessions: Sessions,
@@ -52,7 +54,7 @@ pub struct StopDelay {
 }
 
 impl Port {
-    /// Starts its upkeep on the current runtime.
+    /// Creates the port, and starts the task that closes idle sessions on the current runtime.
     pub fn start(host: Arc<dyn Host>) -> Arc<Self> {
         let budget = host.config().memory_budget();
         let (trigger, shutdown) = shutdown::channel();

@@ -16,9 +16,11 @@ type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
 enum Size {
     /// The handler reserves it with [`crate::Memory`], before it reads or writes the records.
     Records,
-    /// It grows with the cluster. The handler takes no body and changes nothing, so it may run twice.
+    /// The response grows with the cluster. The handler takes no body and changes nothing, so it
+    /// may run twice.
     Listing,
-    /// The request, or the consumer instance that it names, limits it. It is charged once it is built.
+    /// The request, or the consumer instance that it names, limits the response. Its memory is
+    /// charged once it is built.
     Bounded,
 }
 
@@ -106,7 +108,7 @@ fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
     std::future::ready(call.params(&[]).map(|_| json(include_str!("openapi.json"))))
 }
 
-/// Who takes turns with other callers.
+/// The name under which a caller's share of listings and response memory is counted.
 fn owner(caller: &Caller) -> String {
     purlin_http_server::owner(caller.principal().name(), caller.address())
 }

@@ -20,7 +20,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Session {
     pub cluster: Arc<Cluster>,
     pub registry: Registry,
-    /// Those with which its connections are stated.
+    /// The token's groups, which the session's connections present to the brokers.
     pub(crate) groups: TokenGroups,
     states: States,
 }

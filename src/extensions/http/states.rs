@@ -9,7 +9,8 @@ use std::sync::Arc;
 pub(crate) struct States(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl States {
-    /// The values may hold their owner.
+    /// Drops all values. They may hold a reference to their owner, which would otherwise never be
+    /// freed.
     pub(crate) fn clear(&self) {
         let all = std::mem::take(&mut *self.0.lock());
         drop(all);

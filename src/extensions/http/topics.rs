@@ -14,8 +14,9 @@ use std::sync::Arc;
 pub struct TopicRules {
     pub name: Arc<str>,
     pub id: TopicId,
-    /// One for each partition.
+    /// The leader of each partition.
     pub leaders: Vec<Option<NodeId>>,
+    /// When the topic got more partitions, and how many it had before.
     pub growths: Vec<Growth>,
     pub key_lifetime_ms: i64,
     pub batch_bytes_max: usize,
@@ -32,7 +33,7 @@ pub struct TopicRules {
 /// Why records were refused before any was written.
 #[derive(Debug, Clone)]
 pub struct Fault {
-    /// The index of the record at fault, if it is one.
+    /// The index of the record at fault, if a single record is.
     pub record: Option<usize>,
     pub error: Error,
 }
@@ -43,15 +44,17 @@ impl From<Error> for Fault {
     }
 }
 
-/// The node's topics, whatever the ACLs say. `owner` names whose turn a piece of work takes.
+/// The node's topics, unfiltered by ACLs. Work is scheduled fairly between owners, and `owner`
+/// names the one that it counts against.
 pub trait Topics: Send + Sync {
-    /// Cheap enough for each request.
+    /// The topic's current rules. This is cheap enough for each request.
     fn rules(&self, name: &str) -> Option<Arc<TopicRules>>;
 
     /// The cluster's time, also if this node's own clock is wrong.
     fn clock(&self) -> &dyn Clock;
 
-    /// The partitions whose replica on this node probably knows an idempotency key, in ascending order.
+    /// The partitions whose replica on this node probably knows an idempotency key, in ascending
+    /// order.
     fn partitions_with_key(&self, id: ProducerId) -> Vec<i32>;
 
     /// Checks a batch against the schema registry, as the topic's leaders will.

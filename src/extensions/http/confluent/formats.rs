@@ -1,6 +1,7 @@
 //! Confluent's embedded formats: how a key or value stands in a JSON body.
 //!
-//! This is the one codec of v2 and v3. tests/interop/http/test_confluent_bytes.py has its table of bytes.
+//! This is the one codec of v2 and v3. tests/interop/http/test_confluent_bytes.py has its table of
+//! bytes.
 
 use super::error::{INVALID_SCHEMA, WRONG_FORMAT, coded, of_schema};
 use crate::{Error, Host};
@@ -43,7 +44,7 @@ impl Format {
         self.media_type().trim_start_matches("application/vnd.kafka.").trim_end_matches(".v2+json")
     }
 
-    /// In any case, so that it also reads the `type` of v3.
+    /// Ignores case, so that it also reads the `type` of v3.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
     }
@@ -108,7 +109,8 @@ impl Format {
     }
 }
 
-/// Confluent's proxy parses a value and prints it again. One that a double cannot hold stays as it is.
+/// Appends a JSON value. In Confluent's dialect it is parsed and printed again, as their proxy
+/// does. A value that a double cannot hold stays as it is.
 fn write_json(json: &[u8], dialect: Dialect, out: &mut Vec<u8>) {
     let printed = match dialect {
         Dialect::Confluent => str::from_utf8(json)
@@ -119,7 +121,8 @@ fn write_json(json: &[u8], dialect: Dialect, out: &mut Vec<u8>) {
     out.extend_from_slice(printed.as_deref().unwrap_or(json));
 }
 
-/// Most Kafka producers write keys as plain text, whatever the format of their values.
+/// Appends a UTF-8 key as a JSON string. Most Kafka producers write keys as plain text, whatever
+/// the format of their values.
 fn plain_key(part: Part, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let text = str::from_utf8(bytes).ok().filter(|_| part == Part::Key)?;
     serde_json::to_writer(out, text).ok()
@@ -172,7 +175,8 @@ impl Encoder {
         if let Self::Schema { id, .. } = self { Some(*id) } else { None }
     }
 
-    /// `json` is one valid JSON value. `null` gives no key or value. The error is the cause.
+    /// Encodes `json`, which is one valid JSON value. `null` gives no key or value. An error
+    /// describes why the value does not fit.
     pub(crate) fn encode(
         &self,
         json: &str,

@@ -33,7 +33,7 @@ pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     // Without a quorum, the list is what this node knows.
     _ = timeout(CATCH_UP_MAX, call.host().catch_up()).await;
     let session = call.session().await?;
-    // Not through the session's cache, which would keep all topics for each caller.
+    // This bypasses the session's cache, which would keep all topics for each caller.
     let response = session.cluster.call_any(&requests::metadata(None, false)).boxed().await?;
     listing(move || {
         let topics = response.topics.iter().filter(|topic| !topic.is_internal);

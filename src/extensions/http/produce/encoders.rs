@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 const PARSED_MAX: usize = 64;
 
-/// Bytes of all their texts. The newest is kept at any size.
+/// The most bytes of schema text in the cache. The newest schema is kept at any size.
 const PARSED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The versions that this node has parsed lately, oldest first.
@@ -53,7 +53,7 @@ pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error
     Ok(encoders)
 }
 
-/// `name` is `SUBJECT` or `SUBJECT:VERSION`.
+/// Loads the encoder for `name`, which is `SUBJECT` or `SUBJECT:VERSION`.
 async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
     let versioned =
         name.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));

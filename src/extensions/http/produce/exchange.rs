@@ -21,10 +21,11 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 /// How long a leader waits for its followers.
 const COMMIT_WAIT_MS: i32 = 3_000;
 
-/// After this, a leader counts as hung.
+/// The time after which a leader that has not responded counts as hung.
 const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
-/// A leader expires keys once a second, and may have lowered its limit in the same round.
+/// The margin on the wait for an idempotency key to expire. A leader expires keys once a second,
+/// and may have lowered its limit in the same round.
 const KEY_EXPIRY_SLACK: Duration = Duration::from_secs(2);
 
 pub(super) const BACKOFF_MS: u64 = 20;
@@ -45,7 +46,8 @@ pub(crate) struct Stored {
     pub(crate) offset: Offset,
     /// The leader's time, if the topic stamps it.
     pub(crate) append_time: Option<TimestampMs>,
-    /// The batch's records, if an earlier attempt with its idempotency key has stored it.
+    /// The number of the batch's records, if an earlier attempt with its idempotency key has stored
+    /// it.
     pub(super) earlier_count: Option<usize>,
 }
 
@@ -59,14 +61,15 @@ impl Stored {
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub(super) cause: ClientError,
-    /// The outcome of an attempt is unknown.
+    /// Whether the outcome of an attempt is unknown.
     pub(super) may_be_stored: bool,
     /// How long the partition has no capacity for another idempotency key.
     pub(super) full_for: Option<Duration>,
 }
 
 impl Failure {
-    /// Whether the leader refused a new idempotency key because the topic has more partitions by now.
+    /// Whether the leader refused a new idempotency key because the topic has more partitions by
+    /// now.
     pub(super) fn is_outdated(&self) -> bool {
         self.cause.code() == Some(ErrorCode::InvalidPartitions)
     }
@@ -102,7 +105,7 @@ impl From<Failure> for Error {
     }
 }
 
-/// One caller's way to one topic.
+/// What one caller needs to send batches to one topic.
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) port: Arc<Port>,
@@ -156,7 +159,8 @@ impl Link {
         results.collect()
     }
 
-    /// Succeeds once every batch has an outcome.
+    /// Repeats attempts until the deadline or a permanent error. Succeeds once every batch has an
+    /// outcome.
     async fn retry(
         &self,
         exchange: &mut Exchange<'_>,
@@ -196,9 +200,9 @@ impl Link {
 
 struct Batch {
     bytes: Bytes,
-    /// `None` while another attempt may help.
+    /// The batch's final result, or `None` while another attempt may help.
     outcome: Option<Result<Stored, ClientError>>,
-    /// The attempts that may have stored it.
+    /// The number of attempts that may have stored the batch.
     open_attempts: u32,
     full_for: Option<Duration>,
 }
@@ -298,13 +302,14 @@ fn outcome(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, Client
     Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
 }
 
-/// For a partition that has too many idempotency keys.
+/// How long a partition that has too many idempotency keys needs until it can take another.
 fn time_until_capacity(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
     let age_ms = row.unknown_tagged_fields.count(KEY_AGE_TAG).unwrap_or(0) as u64;
     Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))
         + KEY_EXPIRY_SLACK
 }
 
+/// Whether the leader may have appended the batch in spite of this error.
 fn may_follow_append(row: &PartitionProduceResponse) -> bool {
     matches!(
         row.error_code,

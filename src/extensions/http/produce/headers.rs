@@ -1,4 +1,5 @@
-//! The HTTP headers that become record headers: a CloudEvent's attributes, and those that a request names.
+//! The HTTP headers that become record headers: a CloudEvent's attributes, and those that a request
+//! names.
 
 use super::Key;
 use crate::{Error, Params};
@@ -62,8 +63,8 @@ impl Carried {
         Ok(Self { event, copied })
     }
 
-    /// A retry may have another trace id, so only the size of a copied header counts. That decides
-    /// which records share a batch.
+    /// Adds the headers to the digest of the idempotency key. A retry may have another trace id, so
+    /// only the size of a copied header counts. The size decides which records share a batch.
     pub(super) fn cover(&self, key: &mut Key) {
         for Header { key: name, value } in &self.event {
             key.cover("event", &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat());
@@ -107,7 +108,8 @@ fn cloud_event(headers: &HeaderMap) -> Result<Vec<Header>, Error> {
         })?;
         all.push(record_header(&format!("ce_{attribute}"), text.as_bytes()));
     }
-    // It is an attribute of a binary event, and tells readers that a structured one is an event.
+    // `Content-Type` is an attribute of a binary event, and tells readers that a structured one is
+    // an event.
     if let Some(media_type) = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes()) {
         let structured = b"application/cloudevents";
         let start = media_type.get(..structured.len());
@@ -118,7 +120,8 @@ fn cloud_event(headers: &HeaderMap) -> Result<Vec<Header>, Error> {
     Ok(all)
 }
 
-/// Older senders write an attribute as HTTP's quoted string.
+/// Removes the quotes and escapes from a value. Older senders write an attribute as HTTP's quoted
+/// string.
 fn unquote(value: &[u8]) -> Vec<u8> {
     let [b'"', inner @ .., b'"'] = value else { return value.to_vec() };
     let mut is_escaped = false;

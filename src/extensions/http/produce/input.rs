@@ -155,7 +155,8 @@ impl Shape {
         }
     }
 
-    /// Blank lines between JSON are no records.
+    /// Splits the body into numbered lines, unless it is one value. Blank lines between JSON
+    /// records are skipped.
     fn lines<'a>(&self, body: &'a [u8]) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
         let is_whole = self.input == Input::Value;
         let is_json = self.is_json();

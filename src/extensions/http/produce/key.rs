@@ -1,4 +1,5 @@
-//! `Idempotency-Key` as a producer id, and the partition counts that may have placed its records.
+//! Derives a producer id from `Idempotency-Key`, and lists the partition counts under which an
+//! earlier attempt may have stored its records.
 //!
 //! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
 
@@ -13,6 +14,8 @@ use purlin_client_core::ProducerRecord;
 
 const KEY_BYTES_MAX: usize = 255;
 
+/// An idempotency key. `hash` identifies the user, the topic and the key, and `digest` the
+/// request's contents.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
     hash: u64,
@@ -58,12 +61,13 @@ impl Key {
         self.cover("keys", &keys.finalize().to_be_bytes());
     }
 
-    /// Where records without a key go.
+    /// The partition for records that have no record key.
     pub(super) fn partition(self, count: usize) -> i32 {
         (self.hash % count as u64) as i32
     }
 
-    /// For a partition's `batch`th batch. With another `count`, that would hold other records.
+    /// The producer id, epoch and sequence of a partition's `batch`th batch. The id depends on the
+    /// partition `count`, because with another count the batch would hold other records.
     pub(super) fn stamp(self, count: usize, batch: usize) -> Stamp {
         let number = (self.hash >> 3) ^ ((count as u64) << 32) ^ batch as u64;
         Stamp {

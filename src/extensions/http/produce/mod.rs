@@ -78,12 +78,13 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         text.push_str("}\n");
         return Ok(json(reservation.attach(text)));
     };
-    // As text, because a tree of the offsets would take many times their memory.
+    // The error is appended as text, because a tree of the offsets would take many times their
+    // memory.
     let _ = writeln!(text, r#","error":{}}}"#, error.to_json());
     Ok(error.clone().into_response().map(|_| reservation.attach(text).into()))
 }
 
-/// An open JSON object with one entry for each record.
+/// A JSON object with one entry for each record, without its closing brace.
 fn offsets(outcomes: &[Outcome]) -> String {
     let mut text = String::with_capacity(16 + 40 * outcomes.len());
     text.push_str(r#"{"offsets":["#);

@@ -11,7 +11,7 @@ use purlin_client_core::partitioner::Partitioner;
 /// Larger batches gain nothing, and every reader has to fetch one whole.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// What a log recognises a batch's retry by.
+/// The producer id, epoch and sequence by which a log recognises a retried batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) id: ProducerId,
@@ -23,7 +23,7 @@ pub(super) struct Stamp {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Part {
     pub(super) partition: i32,
-    /// Ascending.
+    /// The indexes of the records in their request, in ascending order.
     pub(super) indexes: Vec<usize>,
     pub(super) bytes: usize,
 }
@@ -78,7 +78,7 @@ pub(super) fn capacity(topic: &TopicRules) -> usize {
     topic.batch_bytes_max.min(BATCH_BYTES_MAX).saturating_sub(BatchHeader::SIZE)
 }
 
-/// Fails as the partition's log would.
+/// Checks a record, and fails if the partition's log would refuse it.
 pub(super) fn check(
     topic: &TopicRules,
     record: &ProducerRecord,

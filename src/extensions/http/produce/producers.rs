@@ -1,7 +1,8 @@
 //! The producer ids of writes without an idempotency key.
 //!
 //! A batch borrows an id for as long as it is in flight, so no sequence depends on another batch's
-//! fate. All callers of a node share the ids: a log gets one for each concurrent batch, not each caller.
+//! fate. All callers of a node share the ids: a log gets one for each concurrent batch, not each
+//! caller.
 
 use super::exchange::{BACKOFF_MS, Failure, Link, Stored};
 use super::plan::Stamp;
@@ -15,7 +16,7 @@ use purlin_client_core::cluster::{Backoff, Retry};
 use std::collections::HashMap;
 use tokio::time::{Instant, timeout_at};
 
-/// At this many, the idle ids are dropped, and with them those of deleted topics.
+/// The number of idle ids at which all are dropped, including those of deleted topics.
 const IDLE_MAX: usize = 32_768;
 
 #[derive(Default)]
@@ -42,7 +43,8 @@ impl Idle {
 }
 
 impl Producers {
-    /// `build` returns the batch, and the number of its records.
+    /// Sends a batch under an idle or new producer id. `build` returns the number of records and
+    /// the batch.
     pub(super) async fn send(
         &self,
         link: &Link,
@@ -64,9 +66,10 @@ impl Producers {
                     .0
                     .lock()
                     .put(partition_id, Stamp { sequence: stamp.sequence.plus(count), ..stamp }),
-                // A log that had this batch would have recognised it.
+                // A retry under a new id is safe: a log that had this batch would have recognised
+                // it.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
-                // The next batch would pass for a retry of this one.
+                // The id is dropped, because its next batch would look like a retry of this one.
                 Err(failure) if failure.may_be_stored => {}
                 Err(_) => self.0.lock().put(partition_id, stamp),
             }

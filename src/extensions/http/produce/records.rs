@@ -6,13 +6,14 @@ use purlin_base::env::budget::Lease;
 use purlin_client_core::ProducerRecord;
 use std::sync::Arc;
 
-/// Parameters and a schema's defaults can make records much larger than their body.
+/// The most bytes of encoded records in one request. Parameters and a schema's defaults can make
+/// records much larger than their body.
 const WEIGHT_MAX: usize = 24 * 1024 * 1024;
 
-/// A record's position in the lists of a write, and in the response.
+/// The memory for a record's entries in the lists of a write, and in the response.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// Less is covered by what a connection is charged.
+/// Smaller requests reserve no memory, because each connection has reserved this much.
 const UNRESERVED_BYTES_MAX: usize = 8 * 1024;
 
 pub(crate) struct Records {
@@ -38,7 +39,7 @@ impl RecordsReservation {
 impl Records {
     pub(crate) const COUNT_MAX: usize = 100_000;
 
-    /// Bytes of one record's headers as JSON. Parsing takes many times that.
+    /// The most bytes of one record's headers as JSON. Parsing takes many times that.
     pub(crate) const HEADERS_BYTES_MAX: usize = 128 * 1024;
 
     pub(crate) fn new(body: Bytes) -> Self {
@@ -70,7 +71,7 @@ impl Records {
         }
         let bytes = bytes.min(WEIGHT_MAX) + count * RECORD_OVERHEAD_BYTES;
         if bytes > UNRESERVED_BYTES_MAX {
-            // From another pool than the body's, so that no two requests wait for each other.
+            // This uses another pool than the body's, so that no two requests wait for each other.
             self.reservation = RecordsReservation(Some(Arc::new(memory.for_records(bytes).await?)));
         }
         self.list.reserve_exact(count);

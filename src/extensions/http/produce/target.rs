@@ -20,7 +20,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// Outlasts a failover, and ends before the usual timeouts of clients and proxies.
+/// The time limit for a write. It outlasts a failover, and ends before the usual timeouts of
+/// clients and proxies.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The wait for a quota, for a probe that only improves an error, and for a write queue to report
@@ -30,10 +31,11 @@ const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// CPU time for encoding one request.
 const COMPUTE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Bytes of JSON that an async worker parses itself.
+/// The most bytes of JSON that an async worker parses itself.
 const INLINE_BYTES_MAX: usize = 128 * 1024;
 
-/// Records without a key stay with one partition for this many bytes, or 32 requests, to share batches.
+/// Records without a key stay with one partition for this many bytes, or 32 requests, to share
+/// batches.
 const STICKY_BYTES: usize = 32 * 1024;
 
 /// The progress of keyless records through the partitions, by a hash of the topic.
@@ -48,8 +50,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// The failure that speaks for the request: a permanent one, or else one that may have written.
-    /// Among equals, it is the one with the longest wait.
+    /// The failure that decides the response's status: a permanent one, or else one that may have
+    /// stored records. Among equals, it is the one with the longest wait.
     pub(crate) fn worst(outcomes: &[Self]) -> Option<&Error> {
         let errors =
             outcomes.iter().filter_map(|outcome| outcome.result.as_ref().err().map(Arc::as_ref));
@@ -65,10 +67,10 @@ pub(crate) struct Target {
     caller: Caller,
 }
 
-/// One request on its way.
+/// The state of one write request, across its attempts.
 struct Flight {
     records: Arc<Records>,
-    /// With the partition count that placed the records.
+    /// The idempotency key, and the partition count by which the records were divided.
     key: Option<(Key, usize)>,
     now: TimestampMs,
     deadline: Instant,
@@ -124,13 +126,15 @@ impl Target {
         self.link.port.host().topics()
     }
 
-    /// Whose turn the work takes, as on the Kafka port.
+    /// The name under which CPU work is scheduled fairly, as on the Kafka port: the user, or the
+    /// topic for an anonymous caller.
     fn owner(&self) -> &str {
         let principal = self.caller.principal();
         if principal.is_anonymous() { &self.rules().name } else { principal.as_str() }
     }
 
-    /// Runs `work`, which parses `bytes` of JSON, within limits of memory and time. It may run twice.
+    /// Runs `work`, which parses `bytes` of JSON, within limits of memory and time. It may run
+    /// twice.
     pub(crate) async fn compute(
         &self,
         has_schema: bool,
@@ -170,7 +174,8 @@ impl Target {
         Ok(())
     }
 
-    /// Returns one outcome for each record, or writes nothing.
+    /// Writes the records, and returns one outcome for each. A `Fault` means that nothing was
+    /// written.
     pub(crate) async fn write(
         mut self,
         records: Records,
@@ -194,7 +199,8 @@ impl Target {
         // Only a write with a key becomes outdated, so repeating it is safe.
         while flight.is_outdated.swap(false, Relaxed) && Box::pin(self.follow_growth()).await {
             let next = Box::pin(self.attempt(&mut flight, key)).await;
-            // A fault would say that nothing was written.
+            // A later fault must not replace earlier outcomes, because it would say that nothing
+            // was written.
             if next.is_ok() || result.is_err() {
                 result = next;
             }
@@ -202,7 +208,8 @@ impl Target {
         result
     }
 
-    /// Returns whether the topic has more partitions than this write knew.
+    /// Adopts the topic's current rules if it has more partitions than this write knew, and returns
+    /// whether it has.
     async fn follow_growth(&mut self) -> bool {
         let known = Arc::clone(&self.link.topic);
         let has_grown = |rules: &Arc<TopicRules>| {
@@ -264,7 +271,7 @@ impl Target {
         Ok(())
     }
 
-    /// Skips partitions without a leader.
+    /// Chooses the partition for records without a key, among those that have a leader.
     fn sticky_partition(&self, bytes: usize) -> i32 {
         let TopicRules { id, leaders, .. } = self.rules();
         let rotation = self.link.port.state::<Rotation>();
@@ -299,8 +306,8 @@ impl Target {
         Ok(None)
     }
 
-    /// Fails if this node's replicas show that another request took the key to other partitions.
-    /// A new key and a retry ask no leader.
+    /// Fails if this node's replicas show that another request used the idempotency key in other
+    /// partitions. For a new key or a retry, no leader is asked.
     async fn check_elsewhere(
         &self,
         flight: &Flight,
@@ -314,7 +321,8 @@ impl Target {
         {
             return Ok(());
         }
-        // The other half is for the write, which does not need these leaders.
+        // The probe gets half of the time. The rest is for the write, which does not need these
+        // leaders.
         let deadline = flight.deadline - WRITE_TIMEOUT / 2;
         refuse_reuse(&Box::pin(self.probe(flight, (key, count), known, deadline)).await)
     }
@@ -340,7 +348,8 @@ impl Target {
     async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
         let mut responses = Vec::new();
         if let Some(key) = flight.key {
-            // Otherwise the partitions that know nothing of a reused key would take their records.
+            // All partitions are probed first. Otherwise, those that have not seen a reused key
+            // would store their records.
             responses =
                 self.probe(flight, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
             refuse_reuse(&responses)?;
@@ -359,8 +368,9 @@ impl Target {
         Ok(all.into_iter().flatten().collect())
     }
 
-    /// Returns an outcome for each record of one partition's parts. Skips the batches that an earlier
-    /// attempt stored, which could use up a retry's whole quota. `probed` is about the first of them.
+    /// Sends one partition's parts in order, and returns an outcome for each record. It skips the
+    /// batches that an earlier attempt stored, which could use up a retry's whole quota. `probed`
+    /// is the result of probing the first batch.
     async fn send_in_order(
         &self,
         flight: &Flight,
@@ -417,7 +427,8 @@ impl Target {
         let (done, result) = oneshot::channel();
         let write = Write { records, part: part.clone(), stamp, now, deadline, done };
         self.link.session.state::<WriteQueues>().push(&self.link, write);
-        // Its batch may go on for the sake of a younger request.
+        // The write needs its own timeout, because its batch may be retried until a younger
+        // request's deadline.
         let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
         let result = result.unwrap_or_else(|| {
             let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
@@ -443,12 +454,12 @@ fn refuse_reuse(responses: &[Result<Stored, Failure>]) -> Result<(), Error> {
     reuse.map_or(Ok(()), |reuse| Err(reuse.clone().into()))
 }
 
-/// The records of the stored batch, if an earlier attempt ended it elsewhere than `part` ends.
+/// The record count of the batch that an earlier attempt stored, if it differs from that of `part`.
 fn other_count(part: &Part, result: &Result<Stored, Arc<Error>>) -> Option<usize> {
     result.as_ref().ok()?.earlier_count.filter(|count| *count != part.indexes.len())
 }
 
-/// For each record of one batch.
+/// The outcome of each record of one batch.
 fn outcomes(
     partition: i32,
     count: usize,

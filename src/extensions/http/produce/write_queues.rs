@@ -1,5 +1,5 @@
-//! Joins a session's concurrent writes to one partition into batches. Those with idempotency keys need
-//! a batch each, and share only the request to the leader.
+//! Joins a session's concurrent writes to one partition into batches. Those with idempotency keys
+//! need a batch each, and share only the request to the leader.
 //!
 //! Nothing lingers: writes queue only while a batch is in flight. A queue and its tasks end once it
 //! is empty.
@@ -17,17 +17,17 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Batches of one queue that may be in flight.
+/// The most batches of one queue that may be in flight.
 const SENDERS_MAX: usize = 8;
 
-/// This much is worth a batch beside the one in flight.
+/// The number of queued bytes from which another batch is sent beside those in flight.
 const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 
 /// A part of a request that waits for its batch.
 pub(super) struct Write {
     pub(super) records: Arc<Records>,
     pub(super) part: Part,
-    /// That of its idempotency key.
+    /// The stamp of the write's idempotency key, if it has one.
     pub(super) stamp: Option<Stamp>,
     pub(super) now: TimestampMs,
     pub(super) deadline: Instant,
@@ -36,7 +36,8 @@ pub(super) struct Write {
 
 impl Write {
     fn finish(self, result: Result<Stored, Failure>) {
-        // First, so that the request can pass its budget on to the response.
+        // The records are dropped first, so that the request can pass its budget on to the
+        // response.
         drop(self.records);
         let _ = self.done.send(result);
     }
@@ -54,12 +55,13 @@ struct WriteKey {
 #[derive(Default)]
 pub(super) struct WriteQueues(Mutex<HashMap<WriteKey, WriteQueue>>);
 
-/// The memory budget bounds its queue, since each write holds its request's part of that.
+/// The waiting writes to one partition. The memory budget bounds the queue, since each write holds
+/// its request's reservation.
 #[derive(Default)]
 struct WriteQueue {
     queue: VecDeque<Write>,
     bytes: usize,
-    /// By the topic's rules at the latest write.
+    /// The bytes that fit in one batch, by the topic's rules at the latest write.
     capacity: usize,
     senders: usize,
 }
@@ -87,7 +89,8 @@ impl WriteQueues {
         }
     }
 
-    /// The writes of the next batch. Without any, the calling sender has ended.
+    /// Takes the writes of the next batch. After `None`, the calling sender no longer counts, and
+    /// must end.
     fn take(&self, write_key: WriteKey) -> Option<Vec<Write>> {
         let mut queues = self.0.lock();
         let pending = queues.get_mut(&write_key)?;
@@ -160,7 +163,8 @@ fn last_deadline(writes: &[Write]) -> Instant {
     writes.iter().map(|write| write.deadline).max().unwrap_or_else(Instant::now)
 }
 
-/// Whether some writes of a refused batch may pass without the others, as after a change of the rules.
+/// Whether some writes of a refused batch may pass without the others, as after a change of the
+/// rules.
 fn blames_contents(failure: &Failure) -> bool {
     use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
     !failure.may_be_stored

@@ -14,13 +14,13 @@ use purlin_security::access::{Operation, Resource};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Twice what the most and the longest receipts need.
+/// The largest body, which is twice what the largest number of the longest receipts needs.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Topics of one request. Each needs its own connections.
+/// The most topics in one request. Each needs its own connections.
 const TOPICS_MAX: usize = 32;
 
-/// A null counts as empty, because Go encodes an empty list so.
+/// The body of a request. A null list counts as empty, because Go encodes an empty list as null.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Lists {
@@ -35,7 +35,7 @@ type Item = (Receipt, Verb);
 #[derive(Default)]
 struct Outcome {
     lost: Vec<String>,
-    /// Receipts that got `error` or another.
+    /// The receipts whose acknowledgement failed. `error` is the last of their errors.
     failed: Vec<String>,
     error: Option<Error>,
 }
@@ -153,7 +153,8 @@ impl Outcome {
                 "Stop work on those jobs. Renew the lock of a job that takes long.",
             ),
         };
-        // It can list every receipt, and only a response is charged to the memory budget.
+        // The error is returned as a response, because it can list every receipt, and only a
+        // response is charged to the memory budget.
         Ok(error.with("lost", self.lost.into()).into_response())
     }
 }

@@ -1,7 +1,7 @@
-//! One caller's requests that wait for jobs of one group and topic.
+//! The line in which one caller's requests wait for jobs of one group and topic.
 //!
-//! Only the first in the line watches the leaders, and the next one inherits its watches. The others
-//! cost no request and no connection.
+//! Only the first request in the line watches the leaders, with long polls that acquire no job, and
+//! the next request inherits these watches. The other requests need no fetch and no connection.
 
 use super::membership::{Membership, SESSION};
 use super::settler::Settler;
@@ -23,10 +23,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Lines of one caller beyond which those without a request are dropped.
+/// The number of a caller's lines from which those without a request are dropped.
 const LINES_KEPT: usize = 64;
 
-/// Requests of one line that take at the same time.
+/// The most requests of one line that acquire jobs at the same time.
 const TAKES_MAX: usize = 16;
 
 /// How long a leader holds a watch, and after how long it counts as unresponsive.
@@ -36,18 +36,19 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often the first request looks for new partitions and leaders.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Each miss in a row delays the next watch further, since a job may be ready and yet unreadable.
+/// The delay that each consecutive watch without a job adds to the next one, since a job may be
+/// ready and yet unreadable.
 const MISS_PAUSE: Duration = Duration::from_millis(5);
 const MISSES_MAX: u32 = 40;
 
-/// With the time of their last use.
+/// A caller's lines, each with the time of its last use.
 #[derive(Default)]
 struct Lines(Mutex<BTreeMap<Source, (Arc<Line>, Instant)>>);
 
 /// A leader, and its partitions.
 pub(super) type Target = (Option<NodeId>, Vec<i32>);
 
-/// Each resolves when a take may find jobs, or an error to report.
+/// The long poll at each leader. It resolves when a take may find jobs, or an error to report.
 type Watches = BTreeMap<Target, BoxFuture<'static, ()>>;
 
 pub(super) struct Line {
@@ -88,12 +89,13 @@ impl Line {
         Arc::clone(&self.takes).acquire_owned().await.map(Arc::new).map_err(|_| Error::Closed)
     }
 
-    /// Ends the pauses between watches.
+    /// Notes that jobs were found, which ends the pauses between watches.
     pub(super) fn note_jobs(&self) {
         self.misses.store(0, Relaxed);
     }
 
-    /// Waits for its turn, and then for a leader to take from. `None` if the topic was replaced.
+    /// Waits until this request is first in the line, and then for a leader that may have jobs.
+    /// Returns `None` if the topic was replaced.
     pub(super) async fn wait(&self, host: &dyn Host) -> Result<Option<Target>, Error> {
         let mut watches = self.watches.lock().await;
         loop {

@@ -1,7 +1,7 @@
-//! Keeps this node in a group while it has callers.
+//! Keeps this node a member of a share group while callers receive from it.
 //!
-//! Each caller sends heartbeats for the same member, with its own rights and its own topic. Nobody
-//! leaves: the member's session ends once all are silent.
+//! Each caller sends heartbeats for the same member, with its own rights and its own topic. The
+//! member never leaves explicitly: its session expires once no caller sends heartbeats.
 
 use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::env::spawn;
@@ -39,7 +39,8 @@ impl Membership {
         })
     }
 
-    /// Waits only for a join, so that jobs flow while the coordinator fails over.
+    /// Joins the group, or sends a heartbeat if one is due. It waits only for a join, so that jobs
+    /// flow while the coordinator fails over.
     pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Error> {
         let _only = self.joining.lock().await;
         let now = Instant::now();
@@ -58,7 +59,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Joins again if `error` says that the group lacks this member, or state for the topic.
+    /// Makes the next heartbeat join again if `error` says that the group lacks this member, or
+    /// state for the topic.
     pub(super) fn note(&self, error: &Error) {
         use ErrorCode::{GroupIdNotFound, UnknownMemberId, UnknownTopicOrPartition};
         if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition))

@@ -1,12 +1,13 @@
-//! Receives and acknowledges the jobs of share groups.
+//! Receives and acknowledges jobs, which are the records of share groups.
 //!
 //! A lock belongs to its receipt, and the partition's leader stores it. This node keeps only what
 //! saves work: connections, and the line of waiting requests.
 //!
 //! Invariants:
-//! - Waiting acquires nothing. A request takes from one leader at a time, so never beyond its limit.
+//! - Waiting acquires nothing. A request takes from one leader at a time, so never beyond its
+//!   limit.
 //! - Jobs whose response is not delivered are revoked, which uses up no delivery.
-//! - An empty response means that every partition was asked.
+//! - An empty response means that the leader of every partition was asked.
 
 mod ack;
 mod line;

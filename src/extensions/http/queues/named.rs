@@ -1,7 +1,8 @@
 //! The waiting receives of workers that have given their name.
 //!
-//! A proxy may hide that a worker has died, and its request would then take a job for nobody. The
-//! newer request of its successor is the evidence, so it ends the older one.
+//! A proxy may hide that a worker has died, and its request would then lock a job that nobody gets.
+//! A newer request under the same name shows that the worker has restarted, so it ends the older
+//! one.
 
 use crate::{Call, Error};
 use purlin_base::env::sync::Mutex;

@@ -9,7 +9,7 @@ use purlin_client_core::receipts::Source;
 
 const VERSION: u8 = 1;
 
-/// Enough for the longest name of a topic.
+/// The longest text of a receipt, which has room for the longest topic name.
 const TEXT_BYTES_MAX: usize = 400;
 
 /// One delivery of one job.
@@ -21,7 +21,8 @@ pub(super) struct Receipt {
     pub(super) holder: Holder,
 }
 
-/// It covers the group. Another group that has finished the job would confirm an accept in vain.
+/// The checksum includes the group, so that no other group takes the receipt. A group that has
+/// finished the job would confirm an accept that has no effect.
 fn checksum(group: &str, bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(group.as_bytes()), bytes).to_be_bytes()
 }

@@ -33,7 +33,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// How long a request may last beyond `wait`.
 const OVERTIME_MAX: Duration = Duration::from_secs(20);
 
-/// How long jobs whose locks already run wait for those of another leader.
+/// How long a request that has already locked jobs waits for more from another leader.
 const TOP_UP_MAX: Duration = Duration::from_secs(1);
 
 struct Receiver<'a> {
@@ -191,7 +191,8 @@ impl Receiver<'_> {
                 targets.extend(take.has_gaps.then_some(target));
                 continue;
             }
-            // A leader isolates jobs that keep failing, which those of another would undo.
+            // A leader delivers jobs that keep failing on their own. Adding another leader's jobs
+            // would undo that.
             if take.jobs.iter().any(|job| job.deliveries > 2) {
                 targets.clear();
             }

@@ -1,4 +1,4 @@
-//! Brings acknowledgements to the leaders of their partitions, also through a failover.
+//! Sends acknowledgements to the leaders of their partitions, and retries them through a failover.
 
 use crate::leaders::Leaders;
 use crate::{Host, Session};
@@ -15,16 +15,16 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// One caller's calls with acknowledgements that are in flight together.
+/// The most calls with acknowledgements that one caller has in flight.
 const ACK_CALLS_MAX: usize = 128;
 
 /// How long acknowledgements are retried. It outlasts a failover.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 
-/// By partition.
+/// Acknowledgements, by partition.
 pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
 
-/// By partition, whether each acknowledgement is lost.
+/// By partition, whether each acknowledgement came too late, because its lock was lost.
 pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
 
 struct Slots(Semaphore);
@@ -87,7 +87,7 @@ impl Settler {
                     let lags = Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
                     return all_failed(acks, &lags);
                 }
-                // Its locks went with it.
+                // The topic was deleted, and its locks with it.
                 return acks
                     .iter()
                     .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
@@ -122,7 +122,8 @@ impl Settler {
     }
 }
 
-/// A node that lags may not have heard of the topic yet, so only current metadata counts.
+/// Whether the topic was deleted. A node that lags may not have heard of the topic yet, so only
+/// current metadata counts.
 async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
     host.catch_up().await.is_ok()
         && host.topic(&source.topic).is_none_or(|topic| topic.id != source.topic_id)

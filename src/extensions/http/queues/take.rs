@@ -49,7 +49,7 @@ pub(super) struct Job {
 pub(super) struct Take {
     pub(super) jobs: Vec<Job>,
     pub(super) locks: Locks,
-    /// Of one of the partitions.
+    /// The error of one of the partitions, if any failed.
     pub(super) error: Option<Error>,
     /// Whether compaction had removed a record that counted against the limit.
     pub(super) has_gaps: bool,
@@ -58,7 +58,7 @@ pub(super) struct Take {
     rows: Vec<ShareFetchedPartition>,
 }
 
-/// Dropping it ends the locks that no client has got.
+/// The locks that one fetch has acquired. Dropping this ends those that no client has received.
 pub(super) struct Locks {
     port: Arc<Port>,
     line: Arc<Line>,
@@ -70,7 +70,8 @@ pub(super) struct Locks {
 }
 
 impl Take {
-    /// It runs to its end even if the request is dropped, so that no revocation overtakes it.
+    /// Acquires jobs from one leader. The fetch runs to its end even if the request is dropped, so
+    /// that no revocation overtakes it.
     pub(super) async fn run(
         port: &Arc<Port>,
         line: &Arc<Line>,
@@ -164,7 +165,8 @@ impl Take {
                     Ok(()) => {}
                     Err(Error::Corrupt { cause: BatchError::TooLarge(_), .. })
                         if memory.allow_larger_batch() => {}
-                    // The delivery counts, so that a batch which stays corrupt does not block the queue.
+                    // The delivery counts, so that a batch which stays corrupt does not block the
+                    // queue.
                     Err(error) => {
                         self.error = Some(error);
                         break Verb::Release;
@@ -245,7 +247,7 @@ impl Locks {
         Self { port, line, holder: self.holder, unconfirmed: Vec::new(), unsent }
     }
 
-    /// Leaves the locks to their receipts.
+    /// Keeps the locks from being revoked on drop, because the client has received their receipts.
     pub(super) fn hand_out(mut self) {
         self.unsent.clear();
     }

@@ -1,11 +1,12 @@
-//! Where a reader stands in a topic, as URL-safe text. FORMAT.md has the layout.
+//! A cursor: a reader's position in each partition of a topic, as URL-safe text. FORMAT.md has the
+//! layout.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use purlin_client_core::StartAt;
 
-/// Keeps a cursor short enough for a URL or a header.
+/// The most partitions in a cursor, which keeps it short enough for a URL or a header.
 pub(super) const PARTITIONS_MAX: usize = 128;
 
 const VERSION: u8 = 1;
@@ -38,9 +39,10 @@ pub(super) struct Cursor {
     pub(super) is_whole: bool,
     /// The index of the position that is served first, so that partitions take turns.
     pub(super) turn: usize,
-    /// Where the pending positions begin. It is then never relative to the end.
+    /// Where the pending positions begin. If there are any, this is never relative to the log's
+    /// end.
     pub(super) start: Option<StartAt>,
-    /// Ascending by partition, and never empty.
+    /// The positions, in ascending order of partition. There is at least one.
     pub(super) positions: Vec<Position>,
 }
 
@@ -114,7 +116,7 @@ impl Cursor {
         is_valid.then_some(Self { topic_id: TopicId(*topic_id), is_whole, turn, start, positions })
     }
 
-    /// Keeps only these partitions. The error is one that the cursor does not cover.
+    /// Keeps only these partitions. The error is a partition that the cursor does not cover.
     pub(super) fn narrow(&mut self, partitions: &[i32]) -> Result<(), i32> {
         let position = |&partition: &i32| {
             let known =
@@ -137,7 +139,7 @@ fn write_varint(bytes: &mut Vec<u8>, mut value: i64) {
     bytes.push(value as u8);
 }
 
-/// At most 63 bits, so never negative.
+/// Reads a varint of at most 63 bits, which is therefore never negative.
 fn read_varint(bytes: &mut &[u8]) -> Option<i64> {
     let last = bytes.iter().take(9).position(|byte| *byte < 0x80)?;
     let digits = bytes.split_off(..=last)?;

@@ -1,4 +1,4 @@
-//! The requests of a session's readers, which take turns.
+//! Sends the Kafka requests of a session's readers, and limits how many fetch at once.
 
 use super::Position;
 use crate::Session;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Readers of one session that fetch at once. Each has a connection to itself meanwhile, so that a
-/// read from the bucket or a cold disk does not hold up the others.
+/// The most readers of one session that fetch at once. Each has a connection to itself meanwhile,
+/// so that a read from the bucket or a cold disk does not hold up the others.
 const FETCHES_MAX: usize = 8;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,7 +90,8 @@ impl Fetcher {
         turn.expect("invariant: the semaphore is never closed")
     }
 
-    /// After a failover, all readers of a topic ask at once, and share one request.
+    /// Refreshes the topics' metadata. After a failover, all readers of a topic ask at once, and
+    /// share one request.
     pub(super) async fn refresh(&self, topics: &[&str]) -> Result<(), Error> {
         let requested_at = Instant::now();
         let mut last = self.shared.refreshed.lock().await;
@@ -103,7 +104,8 @@ impl Fetcher {
         Ok(())
     }
 
-    /// One result for each row. The first row with records gets at least a batch.
+    /// Fetches from `node`, and returns one result for each row. The first row with records gets at
+    /// least a batch.
     pub(super) async fn fetch(
         &self,
         node: NodeId,

@@ -1,7 +1,7 @@
 //! Finds where the last N records of partitions begin.
 //!
-//! That means reading them, because offsets have gaps. A [`Reader`] does it, so the count takes turns,
-//! memory and quota like any other read.
+//! That means reading them, because offsets have gaps. A [`Reader`] does it, so the count takes
+//! turns, memory and quota like any other read.
 
 use super::start::{find_ends, find_positions};
 use super::{Position, ReadPosition, Reader, Wait};
@@ -15,10 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Ends before the connection counts as idle, and is closed without a response.
+/// The time limit for the count. It ends before the connection counts as idle, and is closed
+/// without a response.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(100);
 
-/// Half of a session's turns, which leaves the others to its other readers.
+/// How many partitions are counted at once. It is half of a session's concurrent fetches, which
+/// leaves the rest to its other readers.
 const PARTITIONS_AT_ONCE: usize = 4;
 
 const FETCH_BYTES_MAX: usize = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Reads by cursor, and server-sent events.
+//! Serves reads of a topic, as pages with a cursor or as server-sent events.
 //!
 //! ```text
 //! page, stream → Reader ─ behind ────→ Fetcher: a fetch that does not wait

@@ -11,7 +11,8 @@ const LIMIT_DEFAULT: usize = 100;
 /// A page ends with the record that takes it beyond this, or beyond less if memory is short.
 const PAGE_BYTES: usize = 1024 * 1024;
 
-/// What is fetched beyond a page is dropped, but counts against the caller's quota.
+/// The bytes fetched for each requested record. What is fetched beyond a page is dropped, but
+/// counts against the caller's quota.
 const FETCH_BYTES_PER_RECORD: usize = 1024;
 
 const OPENING: &[u8] = br#"{"records":["#;

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 const LIMIT_MAX: usize = 10_000;
 
-/// Retention may overtake a start that was looked up a moment ago.
+/// How often a start is looked up. Retention may overtake a start that was looked up a moment ago.
 const START_ATTEMPTS: usize = 3;
 
 enum Start {
@@ -32,7 +32,7 @@ enum Start {
 pub(super) struct Query {
     topic: Arc<str>,
     start: Start,
-    /// Ascending; empty for all.
+    /// The partitions to read, in ascending order. An empty list means all.
     partitions: Vec<i32>,
     pub(super) key: Option<Vec<u8>>,
     decodes: bool,
@@ -110,7 +110,8 @@ impl Query {
         [(Operation::Read, Resource::topic(&self.topic))]
     }
 
-    /// Also fetches once, so that a position that is gone fails before the response begins.
+    /// Opens a scan at the query's start. It also fetches once, so that a position that is gone
+    /// fails before the response begins.
     pub(super) async fn open(
         &self,
         caller: &Caller,
@@ -241,7 +242,7 @@ impl Scan {
         if is_wanted {
             let start = out.len();
             self.renderer.write(record, out).await.inspect_err(|_| out.truncate(start))?;
-            // Added last, so that a future that is dropped leaves whole records.
+            // The prefix is added last, so that a future that is dropped leaves whole records.
             out.extend_from_slice(prefix.as_bytes());
             out[start..].rotate_right(prefix.len());
         }

@@ -29,10 +29,10 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// For one round of fetches, with its waits for a turn and for memory.
+/// The time limit for one round of fetches, with its waits for a turn and for memory.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same while the caller has records to send.
+/// The time limit for a round while the caller already has records to send.
 const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ enum Outcome {
     Failed(ClientError),
 }
 
-/// All its futures may be dropped, and called again.
+/// A reader of several partitions. Each of its async methods may be cancelled and called again.
 pub(crate) struct Reader {
     caller: Caller,
     session: Arc<Session>,
@@ -101,7 +101,8 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// The caller's output may take up to `output_bytes`, as [`Self::has_capacity`] says, and one more record.
+    /// Creates a reader without partitions. The caller's output may take up to `output_bytes`, as
+    /// [`Self::has_capacity`] says, and one more record.
     pub(crate) fn new(
         caller: &Caller,
         session: &Arc<Session>,
@@ -304,6 +305,7 @@ impl Reader {
         !self.ready.is_empty()
     }
 
+    /// Gives up the reader's memory, and adds its caught-up partitions to the session's long polls.
     fn watch(&mut self) {
         self.drop_records();
         self.memory.reset();
@@ -317,7 +319,8 @@ impl Reader {
         }
     }
 
-    /// Fetches, unless that needs a wait.
+    /// Fetches more records, unless that means waiting for a turn or for memory. Returns whether it
+    /// fetched.
     async fn fetch_further(&mut self) -> Result<bool, Error> {
         let Some(_turn) = self.fetcher.try_turn().filter(|_| self.memory.try_hold()) else {
             return Ok(false);
@@ -346,7 +349,8 @@ impl Reader {
                 if had_failed || self.failure.is_none() {
                     return Ok(());
                 }
-                // At once: pages that other partitions fill would never get to a retry.
+                // Failed partitions are retried at once, because pages that other partitions fill
+                // would never get to a retry.
                 self.release();
                 self.turn = turn;
             }
@@ -357,7 +361,8 @@ impl Reader {
         if let Ok(result) = timeout(throttle + ROUND_TIMEOUT, round).await {
             return result;
         }
-        // Readers that wait for memory keep their turns.
+        // A reader keeps its turn while it waits for memory, so a lack of memory may have caused
+        // the timeout.
         let memory = self.caller.port().memory();
         Err(match memory.responses().has_waiters() {
             true => memory.refuse_response(),
@@ -365,7 +370,8 @@ impl Reader {
         })
     }
 
-    /// `None` also while the position is pending, or the session's metadata is older or contradicts it.
+    /// The partition's leader. It is `None` also while the position is pending, or the session's
+    /// metadata is older or contradicts it.
     fn leader(&self, read_position: &ReadPosition) -> Option<Leader> {
         let topic = self
             .session
@@ -444,6 +450,7 @@ impl Reader {
         })
     }
 
+    /// Records that a position is gone, and returns the 410 error for it.
     fn lose(&mut self, cursor_index: usize, gone: Gone) -> Error {
         self.lost = Some(cursor_index);
         let ReadPosition { topic, at, .. } = &self.cursors[cursor_index].read_position;
@@ -492,7 +499,8 @@ impl Reader {
                     slices.push(Ready { cursor_index, leader, slice, batch: None, _shared: None })
                 }
                 Outcome::Truncated(end) => {
-                    // That request names the topic, which may be another one by now.
+                    // OffsetForLeaderEpoch identifies the topic by name, and it may have been
+                    // re-created.
                     self.check_topics().await?;
                     return Err(self.lose(cursor_index, Gone::Truncated(end)));
                 }
@@ -520,7 +528,7 @@ impl Reader {
         }
     }
 
-    /// Returns the error unless a retry may help.
+    /// Marks the partition for a retry if that may help, and otherwise returns the error.
     async fn handle_error(&mut self, cursor_index: usize, error: ClientError) -> Result<(), Error> {
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
             let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();

@@ -16,7 +16,7 @@ pub(crate) fn decoder(registry: Registry) -> Decoder {
 pub(crate) struct Renderer(Option<Decoder>);
 
 impl Renderer {
-    /// With a registry, keys and values that name a schema are decoded.
+    /// Creates a renderer. With a registry, keys and values that name a schema are decoded.
     pub(crate) fn new(registry: Option<Registry>) -> Self {
         Self(registry.map(decoder))
     }
@@ -53,7 +53,8 @@ impl Renderer {
         Ok(key.json == wanted || text.is_ok_and(|text| text.as_bytes() == wanted))
     }
 
-    /// A part that cannot be decoded stays as it is, so that one bad record stops no reader.
+    /// Decodes a key or a value. One that cannot be decoded stays as it is, so that one bad record
+    /// stops no reader.
     async fn decode(&self, record: &ConsumerRecord, part: Part) -> Result<Option<Decoded>, Error> {
         let Some(decoder) = self.0.as_ref().filter(|decoder| decoder.applies(record, part)) else {
             return Ok(None);

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 const DECOMPRESSED_BYTES_FIRST: usize = 128 * 1024;
 
-/// The size of a batch is known only once it is there, so the reservation grows on demand.
+/// The memory that a reader holds. The size of a batch is known only once it is fetched, so the
+/// reservation grows on demand.
 pub(crate) struct Reservation {
     memory: Arc<Memory>,
     lease: Option<Lease>,
-    /// The need that a wait has settled. The lease is smaller if unsent output left no more.
+    /// The bytes that the last wait asked for. The lease is smaller if unsent output left no more.
     settled_bytes: usize,
     usual_bytes: usize,
     /// By how much large batches exceeded the limit of a fetch.
@@ -36,7 +37,7 @@ impl Reservation {
     }
 
     fn needed(&self) -> usize {
-        // A large record is there once more in the output.
+        // A large record is in memory a second time, in the output.
         let bytes = self.usual_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
         bytes.min(self.memory.responses().bytes())
     }
@@ -65,7 +66,7 @@ impl Reservation {
         self.lease = None;
     }
 
-    /// Also forgets how large earlier batches were.
+    /// Releases the memory, and forgets how large earlier batches were.
     pub(super) fn reset(&mut self) {
         *self = Self::new(Arc::clone(&self.memory), self.usual_bytes);
     }
@@ -78,7 +79,7 @@ impl Reservation {
         self.decompressed_bytes
     }
 
-    /// Returns false if no batch may be larger.
+    /// Raises the limit for a decompressed batch. Returns false if it is at its maximum already.
     pub(crate) fn allow_larger_batch(&mut self) -> bool {
         let before = self.decompressed_bytes;
         self.decompressed_bytes = (before * 4).min(DECOMPRESSED_BYTES_MAX);

@@ -18,7 +18,8 @@ use tokio::time::{sleep, timeout};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The id and partition count of a topic that has these partitions. Check the caller's rights first.
+/// The id and partition count of a topic that has these partitions. Check the caller's rights
+/// first.
 pub(crate) async fn find_topic(
     caller: &Caller,
     topic: &str,
@@ -67,7 +68,7 @@ pub(super) async fn find_ends(
     Ok(offsets)
 }
 
-/// Where `start` is in each partition. The last N records are for `find_last`.
+/// Looks up where `start` is in each partition. For the last N records, use `find_last`.
 pub(crate) async fn find_positions(
     session: &Session,
     topic: &Arc<str>,

@@ -26,7 +26,8 @@ const POSITION_EVERY: Duration = Duration::from_secs(15);
 /// How often an idle stream looks for new partitions.
 const PARTITIONS_EVERY: Duration = Duration::from_secs(3);
 
-/// A stream whose client does not read keeps its records for so many steps, unless others need the memory.
+/// A stream whose client does not read keeps its records for so many steps, unless others need the
+/// memory.
 const BLOCKED_STEP: Duration = Duration::from_millis(50);
 const BLOCKED_STEPS_MAX: usize = 40;
 
@@ -37,7 +38,8 @@ pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
         .any(|media_type| media_type.trim().eq_ignore_ascii_case(EVENT_STREAM))
 }
 
-/// An outage is only a comment, since the client reconnects by itself.
+/// The last chunk of a stream that an error has ended. A retriable error is sent only as an SSE
+/// comment, since the client reconnects by itself.
 fn farewell(error: &Error) -> Bytes {
     let json = error.to_json();
     match error.is_retriable() {
@@ -52,9 +54,10 @@ fn position(scan: &Scan) -> Bytes {
 
 pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Error> {
     let scan = query.open(caller, FETCH_BYTES, CHUNK_BYTES).await?;
-    // The first position, one chunk, and the reason for the end.
+    // The channel has room for the first position, one chunk, and the reason for the end.
     let (chunks, mut body) = mpsc::channel(3);
-    // Before a stop can end the task: a browser without an id would reconnect at a later end.
+    // The position is sent before a stop can end the task: a browser without an id would reconnect
+    // at a later end.
     _ = chunks.try_send(position(&scan));
     let caller = caller.clone();
     let task = async move {
@@ -74,7 +77,7 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
     Ok(streamed(EVENT_STREAM, futures::stream::poll_fn(move |cx| body.poll_recv(cx)).boxed()))
 }
 
-/// Tells its stream when the connection is done with it.
+/// Bytes of a stream. Dropping them tells the stream that the connection is done with them.
 struct Chunk {
     bytes: Bytes,
     _sent: oneshot::Sender<()>,
@@ -119,7 +122,8 @@ impl Stream<'_> {
             };
             if next.is_none() {
                 if idle_end.is_some_and(|end| Instant::now() >= end) {
-                    // Or the id of a rare key's reader would stay behind until retention overtakes it.
+                    // Without this, a reader that filters for a rare key would keep an old id until
+                    // retention overtakes it.
                     if self.query.key.is_some() {
                         self.send(position(&self.scan)).await;
                     }
@@ -145,7 +149,8 @@ impl Stream<'_> {
         let mut next = self.scan.reader.peek_fetched()?;
         while let Some(record) = next.filter(|_| *left > 0 && out.len() < CHUNK_BYTES) {
             let is_written = self.scan.consume(self.query, record, "data: ", out).await?;
-            // Before the id, so that it lies beyond the markers that follow the record.
+            // This runs before the id is written, so that the id lies beyond the markers that
+            // follow the record.
             let following = self.scan.reader.peek_fetched();
             if is_written {
                 out.extend_from_slice(format!("\nid: {}\n\n", self.scan.cursor()).as_bytes());

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 const POLL_BYTES: usize = 64 * 1024;
 
-/// Polls are short after a change, because woken readers return soon.
+/// The wait of the first poll after a change. It is short, because woken readers return soon.
 const WAIT_FIRST: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -33,7 +33,8 @@ const PRUNE_EVERY: Duration = Duration::from_secs(1);
 /// Records of a poll, with the lease of its whole response.
 pub(super) type Shared = Arc<(Slice, Arc<Lease>)>;
 
-/// The cursors of one reader that have news. A cursor is there at most once.
+/// The partition cursors of one reader for which a long poll has brought records or an error. A
+/// cursor is listed at most once.
 #[derive(Default)]
 pub(super) struct Inbox {
     news: Mutex<News>,
@@ -63,7 +64,7 @@ impl Inbox {
         std::mem::take(&mut self.news.lock().cursors)
     }
 
-    /// Holds no records until the next wait.
+    /// Drops the inbox's records, and accepts none until the next wait.
     pub(super) fn shed(&self) {
         let mut news = self.news.lock();
         news.takes_records = false;
@@ -144,7 +145,7 @@ impl Poll {
     }
 }
 
-/// A leader has an entry exactly while its task runs.
+/// A session's long polls, by leader. A leader has an entry exactly while its task runs.
 #[derive(Default)]
 pub(super) struct Tails(Mutex<BTreeMap<NodeId, Poll>>);
 

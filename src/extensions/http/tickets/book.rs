@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
 
-/// For all users. One may have half of what the others leave.
+/// The memory for the tickets of all users. One user may have half of what the others leave.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// About what a ticket takes beside its grant.
@@ -25,7 +25,7 @@ struct Entry {
 
 #[derive(Default)]
 pub(super) struct Book {
-    /// By number, which is the order of issue.
+    /// The tickets by number, which is the order of issue.
     entries: BTreeMap<u64, Entry>,
     last_number: u64,
     bytes: usize,
@@ -33,7 +33,8 @@ pub(super) struct Book {
 }
 
 impl Book {
-    /// Returns the ticket's number, or else how long it takes until the owner's oldest one expires.
+    /// Stores a ticket, and returns its number. If the owner has no room left, the error is the
+    /// time until its oldest ticket expires.
     pub(super) fn issue(
         &mut self,
         now: Instant,

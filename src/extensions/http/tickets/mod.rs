@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Invariants:
-//! - Only the issuing node knows a ticket, in its memory. Others have it redeem the ticket, so it works once.
+//! - Only the issuing node knows a ticket, in its memory. Others have it redeem the ticket, so it
+//!   works once.
 //! - No error or log line quotes a ticket.
 
 mod book;
@@ -67,7 +68,7 @@ impl Scope {
 /// What a ticket stands for.
 type Grant = (Voucher, Scope);
 
-/// It has no `Debug`, so that it cannot reach a log.
+/// A parsed ticket. It has no `Debug`, so that it cannot reach a log.
 struct Ticket {
     node: NodeId,
     number: u64,

@@ -1,7 +1,7 @@
 //! One consumer instance.
 //!
-//! Invariant: records count as processed only when their client comes back. Until then they are not
-//! committed automatically, and their partitions do not go to another member.
+//! Invariant: records count as processed only when their client polls again or commits them. Until
+//! then they are not committed automatically, and their partitions do not go to another member.
 
 use super::offsets;
 use super::positions::{Positions, readable};
@@ -34,11 +34,13 @@ pub(super) struct Instance {
     group: String,
     settings: Settings,
     subscription: Option<Subscription>,
-    /// Missing with a subscription after a failure, until the next poll.
+    /// The group membership. After a failure it is `None` until the next poll, even with a
+    /// subscription.
     member: Option<Assignee>,
     /// Why the membership ended between two polls.
     failure: Option<Error>,
     positions: Positions,
+    /// The index of the partition that the next poll reads first.
     turn: usize,
     /// The positions that the last poll moved, until the client commits them or polls again.
     unconfirmed: Vec<Commit>,
@@ -132,7 +134,7 @@ impl Instance {
         Ok(no_content())
     }
 
-    /// For a pattern, the topics of the assigned partitions.
+    /// The subscribed topics. For a pattern, these are the topics of the assigned partitions.
     fn topics(&self) -> BTreeSet<&str> {
         let Some(subscription) = &self.subscription else { return BTreeSet::new() };
         let assigned = self.positions.read_positions().map(|read_position| &*read_position.topic);
@@ -168,7 +170,8 @@ impl Instance {
             consumer,
             ..Default::default()
         };
-        // A client of its own, so that the caller's other requests do not delay its heartbeats.
+        // The member gets a client of its own, so that the caller's other requests do not delay its
+        // heartbeats.
         let cluster = self.session.connect().boxed().await?;
         self.member = Some(Assignee::join(cluster, options).await?);
         Ok(())
@@ -217,7 +220,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Resolves when the group has changed this instance's partitions. May be dropped.
+    /// Resolves when the group has changed this instance's partitions. It is safe to cancel.
     pub(super) async fn rebalanced(&mut self) {
         let Some(member) = self.member.as_mut().filter(|_| self.unconfirmed.is_empty()) else {
             return pending().await;
@@ -284,7 +287,8 @@ impl Instance {
         Ok(())
     }
 
-    /// As in Kafka's consumer, a failed automatic commit stops no reading, and is repeated later.
+    /// Commits automatically, and only logs a failure. As in Kafka's consumer, a failed automatic
+    /// commit stops no reading, and is repeated later.
     pub(super) async fn commit_quietly(&mut self) {
         if let Ok(Err(error)) = timeout(AUTO_COMMIT_TIMEOUT, self.commit_automatically()).await {
             purlin_base::debug!(group = ?self.group, ?error, "an automatic commit failed");
@@ -321,8 +325,9 @@ impl Instance {
             self.positions
                 .read_positions()
                 .for_each(|read_position| reader.add(read_position.clone()));
-            // Not left to the reader, whose positions a failed or abandoned poll discards. A second
-            // lookup of the latest offset would skip the records in between.
+            // Pending offsets are not looked up by the reader, whose positions a failed or
+            // abandoned poll discards. A second lookup of the latest offset would skip the records
+            // in between.
             let returned = self.positions.pending().complete_any(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
@@ -361,18 +366,20 @@ impl Instance {
         }
     }
 
-    /// Empty unless the request that was just served is a poll that has moved positions.
+    /// The positions from before the request that was just served. They are empty unless it was a
+    /// poll that has moved positions.
     pub(super) fn take_poll_starts(&mut self) -> Vec<ReadPosition> {
         std::mem::take(&mut self.poll_starts)
     }
 
-    /// Offers the records of a poll again, whose response did not reach its client.
+    /// Moves the positions back to `starts`, because a poll's response did not reach its client.
     pub(super) fn undo_poll(&mut self, starts: Vec<ReadPosition>) {
         starts.into_iter().for_each(|read_position| self.positions.set(read_position));
         self.unconfirmed.clear();
     }
 
-    /// Serves a commit as if the poll that began at `starts` were undone, and then restores that poll.
+    /// Serves a commit as if the poll that began at `starts` were undone, and then restores that
+    /// poll.
     pub(super) async fn serve_before_poll(
         &mut self,
         caller: &Caller,
@@ -388,7 +395,9 @@ impl Instance {
         result
     }
 
-    /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.
+    /// Resets a position that is gone, so that `auto.offset.reset` chooses the next one. If a
+    /// subscribed topic was deleted or re-created, the partition is removed until the group assigns
+    /// it again.
     fn forget(&mut self, caller: &Caller, lost: &ReadPosition) {
         let is_same =
             caller.port().host().topic(&lost.topic).is_some_and(|topic| topic.id == lost.topic_id);

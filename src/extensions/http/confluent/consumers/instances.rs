@@ -1,7 +1,8 @@
 //! The instances on this node, and the task of each.
 //!
-//! Invariant: an instance has at most one poll, which waits or whose response is in flight. No other
-//! request moves a position or commits its records until that response is delivered, or the poll is undone.
+//! Invariant: an instance has at most one poll, which waits or whose response is in flight. No
+//! other request moves a position or commits its records until that response is delivered, or the
+//! poll is undone.
 
 use super::instance::Instance;
 use super::records;
@@ -28,11 +29,12 @@ const INSTANCES_PER_USER_MAX: usize = 1_000;
 const QUEUED_REQUESTS_MAX: usize = 16;
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
-/// Once the coordinator has moved, no request reaches an instance, and its successor needs its partitions.
+/// How often an idle instance checks that this node still coordinates its group. Once the
+/// coordinator has moved, no request reaches an instance, and its successor needs its partitions.
 const COORDINATOR_CHECK: Duration = Duration::from_secs(3);
 
-/// How long a request waits for the response to the last poll to be delivered. After it, a commit
-/// leaves out its records, and any other request makes them come again.
+/// How long a request waits for the response to the last poll to be delivered. After that, a commit
+/// leaves out that poll's records, and any other request undoes the poll.
 const DELIVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// Delays the response to a poll that another has ended. Two threads that poll one instance would
@@ -63,7 +65,7 @@ struct Request {
     reply: Reply,
 }
 
-/// An entry counts until its task closes the channel.
+/// The request channel of each instance. An entry counts until its task closes the channel.
 #[derive(Default)]
 pub(super) struct Instances(Mutex<HashMap<Key, mpsc::Sender<Box<Request>>>>);
 
@@ -102,7 +104,7 @@ impl Instances {
         Ok(())
     }
 
-    /// An instance serves its requests one after the other.
+    /// Passes a command to its instance, which serves requests one after the other.
     pub(super) async fn send_request(
         &self,
         key: &Key,
@@ -131,7 +133,7 @@ impl Instances {
     }
 }
 
-/// The response to a poll, on its way to the client.
+/// The response to a poll, until its delivery to the client is confirmed.
 struct InFlight {
     /// Where its records begin.
     starts: Vec<ReadPosition>,
@@ -146,7 +148,7 @@ impl InFlight {
     }
 }
 
-/// Resolves when the response in flight is delivered, with `true`, or interrupted.
+/// Resolves to `true` when the response in flight is delivered, and to `false` if that fails.
 async fn arrival(in_flight: &mut Option<InFlight>) -> bool {
     match in_flight {
         Some(response) => (&mut response.delivered).await.is_ok(),
@@ -200,7 +202,7 @@ impl Task {
         }
     }
 
-    /// `None` when the instance is to end.
+    /// Waits for the next request. Returns `None` when the instance is to end.
     async fn next_request(&mut self) -> Option<Box<Request>> {
         if let Some(request) = self.newer.take() {
             return Some(request);
@@ -223,6 +225,7 @@ impl Task {
         }
     }
 
+    /// Ends the wait for the response in flight, and undoes its poll unless it was delivered.
     fn settle(&mut self, is_delivered: bool) {
         if let Some(response) = self.in_flight.take().filter(|_| !is_delivered) {
             self.instance.undo_poll(response.starts);

@@ -1,7 +1,8 @@
 //! The consumer instances of v2.
 //!
-//! An instance belongs to its user, and lives on its group's coordinator, which every node can find.
-//! It is a task with a membership and positions. Records are fetched only while a request waits.
+//! An instance belongs to its user, and lives on its group's coordinator, which every node can
+//! find. It is a task with a membership and positions. Records are fetched only while a request
+//! waits.
 
 mod instance;
 mod instances;

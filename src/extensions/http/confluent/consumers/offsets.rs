@@ -15,10 +15,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// By name, a late commit would skip records of a topic that was created again.
+/// The version of OffsetCommit that names topics by id. By name, a late commit would skip records
+/// of a topic that was created again.
 const COMMIT_BY_ID: RangeInclusive<i16> = 10..=10;
 
-/// A commit can cross the heartbeat that raises the member's epoch.
+/// The most attempts at a commit, which can race with the heartbeat that raises the member's epoch.
 const STALE_ATTEMPTS: usize = 20;
 const STALE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -28,7 +29,7 @@ pub(super) fn is_current(host: &dyn Host, commit: &Commit) -> bool {
     host.topic(topic).is_some_and(|topic| topic.id == commit.topic_id)
 }
 
-/// Skips the topics that are deleted meanwhile.
+/// Commits the offsets, except those of topics that are deleted meanwhile.
 pub(super) async fn commit(
     host: &dyn Host,
     session: &Session,
@@ -80,7 +81,7 @@ pub(super) async fn commit(
     Err(coded(ILLEGAL_STATE, message))
 }
 
-/// Leaves out the partitions without a commit.
+/// The group's committed offsets in these partitions. Partitions without one are left out.
 pub(super) async fn committed(
     session: &Session,
     group: &str,

@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Topics that an instance remembers beyond those that it is assigned.
+/// The most topics that an instance remembers beyond those that it is assigned.
 const FORMER_TOPICS_MAX: usize = 1_000;
 
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Positions {
-    /// The offset is [`Offset::NONE`] where it is yet to be chosen.
+    /// The position in each assigned partition. The offset is [`Offset::NONE`] where it is yet to
+    /// be chosen.
     read_positions: BTreeMap<Partition, ReadPosition>,
     /// The id with which each topic was first assigned.
     first_ids: BTreeMap<Arc<str>, TopicId>,
@@ -71,6 +72,7 @@ impl Positions {
         }
     }
 
+    /// The positions whose offsets are known, as commits.
     pub(super) fn commits(&self) -> Vec<Commit> {
         let known =
             self.read_positions.iter().filter(|(_, read_position)| !read_position.at.is_pending());
@@ -93,7 +95,8 @@ impl Positions {
             && !self.read_positions.get(partition).is_some_and(has_reached)
     }
 
-    /// Leaves out deleted topics: their offsets would skip records of a successor with that name.
+    /// The positions as commits, without those of deleted topics. Their offsets would skip records
+    /// of a new topic with that name.
     pub(super) fn current_commits(&self, host: &dyn Host) -> Vec<Commit> {
         let mut commits = self.commits();
         commits.retain(|commit| is_current(host, commit));

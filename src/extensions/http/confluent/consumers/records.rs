@@ -19,7 +19,8 @@ pub(super) fn none(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "[]")
 }
 
-/// The response to `HEAD`. It states no length, because that depends on records that it does not take.
+/// The response to `HEAD`. It states no length, because that depends on records that it does not
+/// take.
 pub(super) fn head(format: Format) -> Response {
     respond(StatusCode::OK, format.media_type(), "")
 }

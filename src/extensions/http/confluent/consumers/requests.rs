@@ -12,7 +12,8 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A body is parsed into a tree, which takes many times its size.
+/// The largest body. It is small, because a body is parsed into a tree, which takes many times its
+/// size.
 const BODY_BYTES_MAX: usize = 256 * 1024;
 const NAME_BYTES_MAX: usize = 1024;
 const METADATA_BYTES_MAX: usize = 4096;
@@ -54,7 +55,7 @@ fn name<'a>(what: &str, value: &'a Value) -> Result<&'a str, Error> {
     check_name(what, name).map(|()| name)
 }
 
-/// Clients write numbers and booleans with and without quotes.
+/// A value as lower-case text, because clients write numbers and booleans with and without quotes.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_ascii_lowercase())
 }
@@ -68,7 +69,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Also returns the instance's name.
+    /// Parses the body that creates an instance, and returns the instance's name and settings.
     pub(super) fn parse(body: &Object) -> Result<(String, Self), Error> {
         let mut instance = format!("rest-consumer-{}", TopicId(rng::id_bytes()));
         let reset = Some(StartAt::Latest);
@@ -102,7 +103,7 @@ impl Settings {
                 let ms = value.parse().or(Err("must be a whole number from 0"))?;
                 self.timeout = Duration::from_millis(ms).min(TIMEOUT_MAX);
             }
-            // A request returns with the first records anyway.
+            // The value is ignored, because a poll returns with the first records anyway.
             ("fetch.min.bytes", _) => _ = value.parse::<i64>().or(Err("must be a whole number"))?,
             ("isolation.level", "read_committed") => {}
             ("isolation.level", _) => return Err("can only be read_committed"),
@@ -127,7 +128,7 @@ pub(super) struct Subscription {
 
 pub(super) struct Poll {
     pub(super) timeout: Option<Duration>,
-    /// Of keys and values, before they are encoded.
+    /// The most bytes of keys and values, before they are encoded.
     pub(super) bytes_max: usize,
     /// The embedded formats that `Accept` names.
     pub(super) accepted: Vec<Format>,
@@ -135,7 +136,7 @@ pub(super) struct Poll {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Commit {
-    /// Zero until the instance has tied a posted offset to a topic.
+    /// The topic's id. It is zero until the instance has tied a posted offset to a topic.
     pub(super) topic_id: TopicId,
     pub(super) partition: Partition,
     /// The next offset to read.
@@ -151,9 +152,9 @@ pub(super) enum Command {
     Assign(Vec<Partition>),
     Assignment,
     Poll(Poll),
-    /// `HEAD records`, which must take none.
+    /// `HEAD records`, which must not consume any records.
     Probe(Poll),
-    /// `None` for the positions after all records that were returned.
+    /// Commits these offsets, or with `None` the positions after all records that were returned.
     Commit(Option<Vec<Commit>>),
     Committed(Vec<Partition>),
     Seek(Vec<(Partition, StartAt)>),
@@ -217,7 +218,7 @@ fn position(row: &Value) -> Result<(Partition, StartAt), Error> {
     Ok((partition(row)?, StartAt::Offset(Offset(number(row, "offset", 0, i64::MAX)?))))
 }
 
-/// A client posts the offset of its last record.
+/// Parses a posted offset. A client posts that of its last record, so one is added.
 fn commit(row: &Value) -> Result<Commit, Error> {
     let offset = Offset(number(row, "offset", -1, i64::MAX - 1)? + 1);
     let metadata = row["metadata"].as_str().unwrap_or_default().to_owned();

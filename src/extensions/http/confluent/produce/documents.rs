@@ -1,4 +1,5 @@
-//! Finds where JSON objects end in a stream of them, and reads each byte once, however it is chunked.
+//! Finds where JSON objects end in a stream of them, and reads each byte once, however it is
+//! chunked.
 
 /// The position within the current object. The object itself is not validated.
 #[derive(Debug, Default)]
@@ -9,13 +10,13 @@ pub(super) struct Scanner {
     is_escaped: bool,
 }
 
-/// Something else than an object is next, so the rest cannot be divided.
+/// The next value is not an object, so the rest of the stream cannot be split.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NoObject;
 
 impl Scanner {
-    /// The length of the first object of `bytes`, with the white space before it. After `None`, call
-    /// again with the same bytes and more.
+    /// The length of the first object of `bytes`, with the white space before it. After `None`,
+    /// call again with the same bytes and more.
     pub(super) fn first_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, NoObject> {
         while let Some(byte) = bytes.get(self.scanned) {
             match byte {

@@ -27,7 +27,7 @@ pub(super) struct Field<'a> {
 /// How the fields with one type and schema become bytes.
 pub(super) struct Codec {
     encoder: Encoder,
-    /// Their part of a report, without the size.
+    /// What a record's report says about such a field, without the size.
     description: Value,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Field<'a> {
         self.data.map_or("null", RawValue::get)
     }
 
-    /// Whether one codec serves both.
+    /// Whether both fields name the same type and schema, so that one codec serves both.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (
             &self.kind,
@@ -167,7 +167,8 @@ impl<'a> Field<'a> {
         Ok(prefix + &name.ok_or_else(unnamed)?)
     }
 
-    /// Registers a schema that is given as text, unless the subject has it.
+    /// Finds the subject's version that the field names. This registers a schema that is given as
+    /// text, unless the subject has it.
     async fn version(
         &self,
         registry: &Registry,

@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 /// About the memory of one report.
 const REPORT_BYTES: usize = 512;
 
-/// Codecs that a group keeps for its later records.
+/// The most codecs that a group keeps for its later records.
 const CODECS_MAX: usize = 32;
 
 #[derive(Deserialize)]
@@ -36,7 +36,7 @@ struct Posted<'a> {
 pub(super) struct Reports {
     /// One line for each record.
     pub(super) text: Bytes,
-    /// That of the first record that failed.
+    /// The error of the first record that failed.
     pub(super) failure: Option<Error>,
 }
 
@@ -51,7 +51,8 @@ struct Reader<'a> {
     target: &'a Target,
     registry: &'a Registry,
     dialect: Dialect,
-    /// Failures too, so that an outage of the registry is waited for once.
+    /// The codecs so far. Failures are cached too, so that an outage of the registry is waited for
+    /// once.
     codecs: Vec<(Part, Field<'a>, Result<Codec, Error>)>,
 }
 
@@ -107,12 +108,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a group is a part of.
+/// Whether a group is a whole request or a part of a stream.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
-    /// It is a whole request, so one bad record fails all.
+    /// The group is a whole request, so one bad record fails all.
     Request(Option<Key>),
-    /// Its status is sent already, so a bad record fails alone.
+    /// The response's status is sent already, so a bad record fails alone.
     Stream,
 }
 

@@ -1,4 +1,5 @@
-//! Confluent's routes that write. They translate bodies and outcomes; `crate::produce` does the rest.
+//! Confluent's routes that write. They translate bodies and outcomes; `crate::produce` does the
+//! rest.
 
 pub(crate) mod clusters;
 mod documents;

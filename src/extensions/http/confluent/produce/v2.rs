@@ -70,7 +70,8 @@ fn format_of(call: &Call) -> Result<Format, Error> {
     })
 }
 
-/// `None` if the format needs a schema, and the request has none for this part.
+/// The encoder for the keys or the values. It is `None` if the format needs a schema, and the
+/// request has none for this part.
 async fn encoder(
     call: &Call,
     format: Format,

@@ -1,8 +1,8 @@
 //! `POST /v3/clusters/C/topics/T/records`: JSON objects one after the other, and a report for each.
 //!
 //! A chunked request is a stream: it gets 200 first, and its objects are written in groups as they
-//! arrive. Any other is one group, and gets the status of its first failed record. So does a chunked
-//! one that ends promptly, because many libraries send every body in chunks.
+//! arrive. Any other is one group, and gets the status of its first failed record. So does a
+//! chunked one that ends promptly, because many libraries send every body in chunks.
 
 use super::documents::Scanner;
 use super::group::{self, Reports, Scope};
@@ -15,13 +15,13 @@ use purlin_security::access::{Operation, Resource};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Records of one group.
+/// The most records in one group.
 const GROUP_MAX: usize = 10_000;
 
-/// A stream reads no further ahead for one group.
+/// How many bytes a stream reads ahead to fill one group.
 const GATHERED_BYTES_MAX: usize = 256 * 1024;
 
-/// A smaller buffer is covered by what a connection is charged.
+/// Smaller buffers reserve no memory, because each connection has already reserved enough for them.
 const UNRESERVED_BYTES_MAX: usize = 16 * 1024;
 
 /// How long one object may hold memory while it arrives.
@@ -76,7 +76,7 @@ fn with_status(Reports { text, failure }: Reports) -> Response {
 struct Upload {
     call: Call,
     body: BodyStream,
-    /// Set once the body has no more.
+    /// How the body ended, once it has.
     end: Option<Result<(), Error>>,
     buffer: BytesMut,
     scanner: Scanner,
@@ -112,7 +112,8 @@ impl Upload {
         Ok(streamed("application/json", reports.boxed()))
     }
 
-    /// Returns whether the buffer has the whole body. Cancelling it loses nothing.
+    /// Reads until the body ends or exceeds the size limit. Returns whether the buffer has the
+    /// whole body. Cancelling it loses nothing.
     async fn read_opening(&mut self) -> Result<bool, Error> {
         while self.buffer.len() <= BODY_BYTES_MAX {
             if let Some(end) = &self.end {
@@ -123,7 +124,8 @@ impl Upload {
         Ok(false)
     }
 
-    /// `None` at the end of the body. An error ends the stream.
+    /// Writes the next group, and returns its reports, or `None` at the end of the body. An error
+    /// ends the stream.
     async fn next_reports(&mut self) -> Result<Option<Bytes>, Error> {
         let objects = self.next_objects().await?;
         if objects.is_empty() {
@@ -193,7 +195,7 @@ impl Upload {
             }
         }
         if self.buffer.len() > UNRESERVED_BYTES_MAX {
-            // The records are there once more, in their batches.
+            // The records are in memory a second time, in their batches.
             let bytes = 2 * self.buffer.len();
             let bytes_max = 2 * BODY_BYTES_MAX;
             self.call.port().memory().grow(&mut self.charge, bytes, bytes_max, deadline).await?;
