@@ -17,7 +17,8 @@ impl<T> Cached<T> {
         *self.0.lock().await = None;
     }
 
-    /// The value, from `load` unless it is younger than `age_ms`. Callers wait for a load in flight.
+    /// The value, from `load` unless it is younger than `age_ms`. Callers wait for a load in
+    /// flight.
     pub(super) async fn get<E>(
         &self,
         age_ms: u64,

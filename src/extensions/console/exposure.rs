@@ -1,6 +1,6 @@
 //! Who may see record contents on an admin port without a login.
 //!
-//! Earlier releases served only metrics there, so the port is often open to a whole network.
+//! Earlier releases served only metrics on that port, so it is often open to a whole network.
 
 use axum::http::{HeaderMap, header};
 use purlin_http_server::hosts::host_name;

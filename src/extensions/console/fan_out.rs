@@ -1,5 +1,5 @@
-//! Questions to many brokers at once. Unlike the admin client's, these neither retry nor fail as a
-//! whole: a broker that does not respond is left out.
+//! Sends requests to many brokers at once. Unlike the admin client's, these requests are not
+//! retried and do not fail as a whole: a broker that does not respond is left out.
 
 use crate::limits::console::NODE_WAIT_MS;
 use futures::future::join_all;
@@ -55,7 +55,7 @@ impl<T> ByPartition<T> {
     }
 }
 
-/// The space on one node.
+/// The disk space on one node.
 #[derive(Default)]
 pub(super) struct NodeDisk {
     pub(super) log_bytes: i64,
@@ -68,7 +68,7 @@ pub(super) struct Disks {
     pub(super) nodes: BTreeMap<NodeId, NodeDisk>,
     /// The size of each partition's largest replica.
     pub(super) partitions: ByPartition<i64>,
-    /// Of the partitions that are tiered.
+    /// The usage of the remote tier, for the partitions that are tiered.
     pub(super) tiers: ByPartition<TierUsage>,
 }
 
@@ -101,7 +101,8 @@ pub(super) async fn disks(cluster: &Cluster) -> Disks {
     disks
 }
 
-/// The log start offset and high watermark of a partition. A read-only replica withholds the latter.
+/// The log start offset and high watermark of a partition. A read-only replica withholds the
+/// latter.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Bounds {
     pub(super) start: Option<i64>,

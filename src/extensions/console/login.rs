@@ -43,7 +43,7 @@ impl Permissions {
         Enforced { rules: self.image.state().access(), applies_groups: self.applies_groups }
     }
 
-    /// For listings; a denial is not audited.
+    /// Whether the ACLs allow the operation. A denial is not audited, so this suits listings.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.policy.allows(self.enforced(), &self.session, operation, resource)
     }
@@ -74,7 +74,8 @@ impl Permissions {
         self.allows(Operation::Describe, Resource::topic(name))
     }
 
-    /// Audits a denial. `action` completes "may not …".
+    /// Fails unless the ACLs allow the operation, and audits a denial. `action` completes the
+    /// message "may not …".
     pub(super) fn require(
         &self,
         operation: Operation,
@@ -109,8 +110,8 @@ fn protocol(endpoint: &Endpoint) -> Option<Protocol> {
     Protocol::ALL.into_iter().find(|protocol| *protocol as i16 == endpoint.security_protocol)
 }
 
-/// The listener whose view of the cluster the console shows. A login goes without SASL only if no
-/// listener has it, as during a migration; [`Permissions`] still apply then.
+/// The listener whose view of the cluster the console shows. A caller with a login gets a listener
+/// without SASL only if none has SASL, as during a migration; [`Permissions`] still apply then.
 pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
     let preferred: &[Protocol] = if has_login {
         &[Protocol::SaslSsl, Protocol::SaslPlaintext, Protocol::Plaintext, Protocol::Ssl]

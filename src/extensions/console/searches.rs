@@ -1,7 +1,7 @@
 //! The thread that runs searches, at a low priority. The first search starts it.
 //!
-//! One thread bounds their CPU use to one core. It stays, because the allocator would keep the
-//! freed fetch buffers of each new thread.
+//! A single thread limits searches to one core. The thread stays alive, because the allocator would
+//! keep the freed fetch buffers of each new thread.
 
 use super::error::Error;
 use crate::limits::console::{NODE_WAIT_MS, SEARCHES_MAX};
@@ -14,7 +14,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How much nicer than the node's other threads theirs is.
+/// How much higher the search thread's nice value is than that of the node's other threads.
 const SEARCH_NICENESS: i32 = 10;
 
 pub(super) struct Searches {
@@ -28,7 +28,8 @@ impl Searches {
         Self { turns: Turns::new(SEARCHES_MAX, SEARCHES_MAX / 2), jobs: Mutex::default(), shutdown }
     }
 
-    /// The right to run one search. One that was cancelled, or has to yield, needs a moment to end.
+    /// Waits for the right to run one search. A search that was cancelled, or has to yield, needs a
+    /// moment to end.
     pub(super) async fn turn(&self, user: &str) -> Result<Turn, Error> {
         tokio::time::timeout(Duration::from_millis(NODE_WAIT_MS), self.turns.take(user))
             .await

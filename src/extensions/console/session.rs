@@ -38,13 +38,13 @@ impl Session {
         Ok(self.topics.get(METADATA_AGE_MS, self.admin.all_topics()).await?)
     }
 
-    /// The same topics, with the moves that were in progress at that time.
+    /// The same topics, with the replica reassignments that were in progress at that time.
     pub(super) async fn topics_and_moves(&self) -> Result<Arc<(Snapshot, Moves)>, Error> {
         let load = Box::pin(self.admin.topics_and_moves());
         Ok(self.topics_and_moves.get(METADATA_AGE_MS, load).await?)
     }
 
-    /// After a change, so that the user sees it at once.
+    /// Clears the cached metadata after a change, so that the user sees it at once.
     pub(super) async fn forget_topics(&self) {
         self.topics.clear().await;
         self.topics_and_moves.clear().await;

@@ -1,4 +1,4 @@
-//! The sessions, turns and caches that all API requests of a node share.
+//! The sessions, concurrency limits and caches that all API requests of a node share.
 
 use super::Host;
 use super::cached::Cached;
@@ -11,7 +11,7 @@ use purlin_base::env::turns::Turns;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// Record requests served at once. One user may have all but one.
+/// The most record requests served at once. One user may have all but one.
 const RECORD_READS_MAX: usize = 4;
 
 /// The state that requests share.
@@ -34,7 +34,8 @@ impl Console {
         }
     }
 
-    /// The same for all users, so each request must apply the ACLs.
+    /// The figures of all share groups. They are cached for all users, so each request must apply
+    /// the ACLs.
     pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
         let load = async { Ok::<_, Infallible>(self.host.queues().await) };
         let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;

@@ -31,7 +31,7 @@ impl Worker {
         Self { host, shutdown, jobs: Mutex::default() }
     }
 
-    /// Dropping the future cancels the work.
+    /// Serves a request on the console's thread. Dropping the future cancels the work.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
         let late = if request.uri().path().starts_with("/api/v1/actions/") {
             Error::OutcomeUnknown(Error::Timeout.to_string())

@@ -52,7 +52,7 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "users": page }))
 }
 
-/// As `purlin acl list -o json` shows it, and as the actions take it.
+/// An ACL as `purlin acl list -o json` shows it, and as the actions take it.
 fn acl_row(acl: &Acl) -> Value {
     json!({
         "permission": acl.permission.name(),

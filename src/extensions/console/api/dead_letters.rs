@@ -1,4 +1,5 @@
-//! A share group's dead letters that were not redriven. The records' resource has their contents.
+//! Lists a share group's dead letters that were not redriven. Their contents are served by the
+//! resource for records.
 
 use super::{Call, Error, to_json};
 use purlin_admin_api::queues::REDRIVE_PREFIX;
@@ -8,7 +9,8 @@ use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 use std::sync::Arc;
 
-/// `None` if the group has no dead-letter topic.
+/// Checks the caller's rights, and opens the group's dead letters. Returns `None` if the group has
+/// no dead-letter topic.
 pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLetters>, Error> {
     call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
     call.may.require(

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Groups that can be sorted by lag, which reads the offsets of all of them.
+/// The most groups that can be sorted by lag, which reads the offsets of all of them.
 const LAG_SORT_GROUPS_MAX: usize = 2_000;
 
 type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
@@ -212,7 +212,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
 
-/// All members, or those that have partitions of `topic`.
+/// Counts the group's members, or only those that have partitions of `topic`.
 pub(super) async fn member_count(
     session: &Session,
     group: &GroupListing,

@@ -1,4 +1,5 @@
-//! The resources under `/api/v1`. docs/reference/CONSOLE_API.md describes their parameters and fields.
+//! The resources under `/api/v1`. docs/reference/CONSOLE_API.md describes their parameters and
+//! fields.
 
 mod access;
 mod actions;
@@ -45,7 +46,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Who shared resources are accounted to.
+    /// The user to whom shared resources are accounted. It is empty without a login.
     fn user(&self) -> &str {
         self.caller.login.as_ref().map_or("", |login| &login.user)
     }

@@ -45,7 +45,7 @@ async fn configs(
     fan_out::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
 }
 
-/// The brokers withhold the values of secrets.
+/// Lists a node's configs. The brokers withhold the values of secrets.
 pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Error> {
     call.params(&[])?;
     call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "describe broker configs")?;
@@ -145,6 +145,8 @@ pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
     to_json(&json!({ "nodes": nodes, "topics": page }))
 }
 
+/// A replica's character in the map: `L` leader, `F` in-sync follower, `B` behind, `R` read-only
+/// leader, `O` offline, and `.` for no replica.
 fn mark(facts: &Facts, partition: &PartitionInfo, node: NodeId) -> char {
     let leads = partition.leader == Some(node);
     match () {

@@ -9,7 +9,7 @@ use purlin_records::schema_client::{self as schemas, Registry, Selector};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 
-/// A detail of a page, unless the registry is slow or refuses it.
+/// Awaits an optional detail of a page. Returns `None` if the registry is slow or refuses it.
 async fn detail<T>(call: impl Future<Output = Result<T, schemas::Error>>) -> Option<T> {
     tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
 }

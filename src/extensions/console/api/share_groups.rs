@@ -42,7 +42,7 @@ fn oldest_age_ms(partitions: &[&QueueFigures]) -> Option<u64> {
     partitions.iter().filter_map(|one| one.oldest_age_ms).max()
 }
 
-/// The figures are unknown while no leader reports any.
+/// A group's row. Its figures are null while no leader reports any.
 fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFigures]) -> Value {
     let sum = |figure: fn(&QueueFigures) -> u64| {
         (!partitions.is_empty()).then(|| partitions.iter().map(|one| figure(one)).sum::<u64>())

@@ -43,11 +43,11 @@ struct Summary<'a> {
     internal: bool,
     partitions: usize,
     replication_factor: usize,
-    /// That of its worst partition.
+    /// The state of the topic's worst partition.
     state: State,
     unhealthy_partitions: usize,
     bytes: Option<i64>,
-    /// `None` unless it is tiered.
+    /// The bytes in the remote tier, or `None` unless the topic is tiered.
     remote_bytes: Option<u64>,
     pending_bytes: Option<u64>,
     records: Option<i64>,
@@ -84,7 +84,8 @@ impl<'a> Summary<'a> {
         (0..).take(self.partitions).map(move |number| (name, number))
     }
 
-    /// Totals stay unknown unless every partition has responded.
+    /// Sums up the records and end offsets. Totals stay unknown unless every partition has
+    /// responded.
     fn count(&mut self, bounds: &ByPartition<Bounds>) {
         let all =
             || self.topic_partitions().map(|(topic, number)| bounds.get(topic, number).copied());
@@ -200,7 +201,8 @@ pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error
     config_list(&session.admin.describe_configs(&resource, true).await?)
 }
 
-/// What deleting the topic would destroy, or else changing one `config`.
+/// What deleting the topic would destroy or, if the request names a `config`, what changing that
+/// would.
 pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let params = call.params(&["config", "value"])?;
     let (session, ..) = find(call, name).await?;
@@ -218,7 +220,8 @@ pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
     to_json(&assessor.config_change(&admin::Resource::Topic(name.to_owned()), &change).await?)
 }
 
-/// A value may have units, as on the command line. None restores the default.
+/// Parses a change of a config. A value may have units, as on the command line, and `None` restores
+/// the default.
 pub(super) fn config_change(key: &str, value: Option<&str>) -> Result<ConfigChange, Error> {
     let Some(value) = value else { return Ok(ConfigChange::Delete(key.to_owned())) };
     let invalid = |why| Error::BadRequest(format!("{key} cannot be '{value}': {why}"));

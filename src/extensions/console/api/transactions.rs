@@ -82,7 +82,8 @@ fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&Transaction
     })
 }
 
-/// Asks the leader of every partition, so the page does it only on request.
+/// Finds hanging transactions. It asks the leader of every partition, so the page calls it only on
+/// request.
 pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["skip", "limit"])?;
     let mut all = call.session().await?.admin.hanging_transactions(None).await?;

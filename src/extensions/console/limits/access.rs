@@ -1,4 +1,4 @@
-//! Limits of ACLs, users, quotas and the audit log.
+//! Limits for the users that the console manages.
 
-/// Bytes of a password that `purlin user` sets.
+/// The most bytes in a password that `purlin user` sets.
 pub const PASSWORD_BYTES_MAX: usize = 1024;

@@ -15,7 +15,8 @@ pub(crate) const REQUESTS_MAX: usize = 32;
 /// Milliseconds for which a user's requests share metadata and health reports.
 pub(crate) const METADATA_AGE_MS: u64 = 1_000;
 
-/// Users whose Kafka clients stay connected. The least recently used makes way.
+/// The most sessions whose Kafka clients stay connected. The least recently used one is closed
+/// first.
 pub(crate) const SESSIONS_MAX: usize = 16;
 
 /// Milliseconds after which an unused client is closed.
@@ -24,7 +25,7 @@ pub(crate) const SESSION_IDLE_MS: u64 = 60_000;
 /// Rows or records in a response, unless the request says otherwise.
 pub(crate) const PAGE_ROWS_DEFAULT: usize = 50;
 
-/// The most that a request may ask for.
+/// The most rows or records that a request may ask for.
 pub(crate) const PAGE_ROWS_MAX: usize = 500;
 
 /// Groups in one OffsetFetch.
@@ -39,7 +40,7 @@ pub(crate) const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes shown of a key, a value or all headers, unless the request says otherwise.
 pub(crate) const FIELD_BYTES_DEFAULT: usize = 16 * 1024;
 
-/// The most that a request may ask for.
+/// The most bytes of a key, a value or all headers that a request may ask for.
 pub(crate) const FIELD_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Milliseconds that a record request may spend on one leader.
@@ -48,7 +49,8 @@ pub(crate) const RECORD_READ_MS_MAX: u64 = 8_000;
 /// Bytes of the body of a POST request.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Bytes of a name or a config value in it: what a string in a Kafka request can hold.
+/// Bytes of a name or a config value in a POST body, which is what a string in a Kafka request can
+/// hold.
 pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Milliseconds for which a produced record is retried.

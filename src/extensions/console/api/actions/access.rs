@@ -31,7 +31,7 @@ fn unknown(user: &str) -> Error {
     Error::NotFound(format!("user '{user}' does not exist"))
 }
 
-/// Responds with the password only if it was generated.
+/// Creates a user, or changes its password. The response has the password only if it was generated.
 pub(super) async fn set_password(
     call: &Call<'_>,
     body: &Value,
@@ -64,7 +64,7 @@ pub(super) async fn set_password(
 pub(super) async fn delete_user(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let user = user(Fields::of(body, &["user"])?)?;
     call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
-    // This may be the only super user.
+    // Callers cannot delete themselves, because they may be the only super user.
     if call.caller.login.as_ref().is_some_and(|login| login.user == user) {
         let cause = "you are logged in as this user; log in as another administrator to delete it";
         return Err(Error::Conflict(cause.to_owned()));

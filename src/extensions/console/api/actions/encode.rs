@@ -39,7 +39,7 @@ impl<'a> Encoding<'a> {
         self.warnings
     }
 
-    /// `None` if the text is sent as it is.
+    /// Encodes a key or a value. Returns `None` if the text is sent as it is.
     pub(super) async fn encode(&mut self, part: Part, text: Bytes) -> Result<Option<Bytes>, Error> {
         let Some(encoder) = self.encoder(part).await? else { return Ok(None) };
         self.warnings.extend(encoder.warnings());

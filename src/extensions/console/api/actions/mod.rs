@@ -17,7 +17,7 @@ use axum::body::Body;
 use purlin_base::protocol::ErrorCode;
 use purlin_settings::broker::CONSOLE_ACTIONS_ENABLE;
 
-/// Fails unless this node takes actions by this request.
+/// Fails unless actions are enabled. By default, they are only for a caller with a login.
 pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
     let has_login = call.caller.login.is_some();
     let is_enabled = CONSOLE_ACTIONS_ENABLE.get(&call.local.config).unwrap_or(has_login);
@@ -62,7 +62,8 @@ impl Drop for Entry<'_> {
     }
 }
 
-/// Makes a change, and audits it. Subjects must not hold record contents, config values or passwords.
+/// Makes a change, and audits it. Subjects must not hold record contents, config values or
+/// passwords.
 async fn audited<T>(
     call: &Call<'_>,
     action: &str,

@@ -1,4 +1,5 @@
-//! Resets a group's offsets. A preview resolves a position; the reset commits exactly those offsets.
+//! Resets a group's offsets. A preview resolves a position; the reset commits exactly those
+//! offsets.
 
 use super::{Call, Error, audited, failure};
 use crate::api::topics;
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy)]
 enum Target {
     At(StartAt),
-    /// So many offsets past the committed one, but within the log.
+    /// Skips this many offsets past the committed one, but stays within the log.
     Skip(i64),
 }
 
@@ -45,7 +46,7 @@ async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
     )?)
 }
 
-/// The partitions of one topic, which is all of them by default.
+/// Validates the `given` partitions of a topic. An empty list means all of them.
 async fn partitions_of(call: &Call<'_>, topic: &str, given: &[Value]) -> Result<Vec<i32>, Error> {
     let count = topics::find(call, topic).await?.2.partitions.len() as i32;
     let partition = |value: &Value| {

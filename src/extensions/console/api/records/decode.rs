@@ -15,13 +15,13 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Schemas whose subjects one record request or search remembers.
+/// The most schemas whose subjects one record request or search remembers.
 const DECODED_SCHEMAS_MAX: usize = 1_000;
 
 /// The schema of a decoded key or value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Origin {
-    /// Records name one of the two.
+    /// The schema's id. A record names either this or the `guid`.
     id: Option<i32>,
     guid: Option<String>,
     format: Format,
@@ -29,7 +29,8 @@ pub(super) struct Origin {
     version: Option<i32>,
 }
 
-/// Nothing for a part that names no schema; else its JSON, or why there is none.
+/// The result of decoding a key or value: `None` if it needs no decoding, and otherwise its JSON or
+/// the cause of the failure.
 pub(super) type Outcome = Option<Result<(Decoded, Option<Origin>), String>>;
 
 /// The outcomes for a record's key and value.
@@ -103,7 +104,8 @@ impl<'a> Decoding<'a> {
         self.decoder.applies(record, Part::Key) || self.decoder.applies(record, Part::Value)
     }
 
-    /// Fails if the registry is unavailable, since a search would then miss records.
+    /// Decodes the key and the value. Fails if the registry is unavailable, since a search would
+    /// then miss records.
     pub(super) async fn fully(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
         if !self.has_work(record) {
             return Ok(Parts::default());
@@ -112,7 +114,8 @@ impl<'a> Decoding<'a> {
         Ok(Parts { key, value: self.part(record, Part::Value).await? })
     }
 
-    /// Gives up on a slow registry, so that a page still shows its records.
+    /// Decodes the key and the value, but gives up on a slow registry, so that a page still shows
+    /// its records.
     pub(super) async fn promptly(&self, record: &ConsumerRecord) -> Parts {
         let key = self.part_promptly(record, Part::Key).await;
         Parts { key, value: self.part_promptly(record, Part::Value).await }
@@ -161,8 +164,8 @@ impl<'a> Decoding<'a> {
         }
     }
 
-    /// Asked once per request: the session's cache outlives changes of ACLs, and the registry
-    /// does not see the browser's address.
+    /// The schema's subject and version, or `None` if the caller may not read it. This is looked up
+    /// once in each request, because the session's cache outlives changes of ACLs.
     async fn origin(
         &self,
         topic: &str,

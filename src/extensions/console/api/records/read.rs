@@ -36,7 +36,7 @@ pub(super) struct Plan<'a> {
     pub(super) limit: usize,
     pub(super) isolation: Isolation,
     pub(super) field_bytes: usize,
-    /// Bytes held per partition. One record is always held.
+    /// The most bytes held for each partition. At least one record is always held.
     pub(super) budget_bytes: usize,
     pub(super) decoding: &'a Decoding<'a>,
 }

@@ -31,13 +31,14 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-/// Milliseconds after which a search may be ended for a user who has none.
+/// Milliseconds after which a search may be ended to make room for a user who has no search
+/// running.
 const SEARCH_TURN_MS: u64 = 1_000;
 /// Milliseconds after which a search ends. Its cursor lets the user continue.
 const SEARCH_MS_MAX: u64 = 60_000;
-/// Milliseconds between two reports of its progress.
+/// Milliseconds between two progress reports of a search.
 const SEARCH_PROGRESS_MS: u64 = 250;
-/// Lines that wait for a slow reader before the search does.
+/// The most lines that are buffered for a slow reader. Beyond that, the search waits.
 const SEARCH_LINES_MAX: usize = 8;
 
 pub(in crate::api) async fn start(

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use purlin_client_core::consumer::ConsumerRecord;
 use serde::Serialize;
 
-/// Headers shown of one record.
+/// The most headers shown of one record.
 const HEADERS_MAX: usize = 100;
 
 #[derive(Serialize)]
@@ -17,7 +17,7 @@ pub(super) struct Record {
     key: Option<Field>,
     value: Option<Field>,
     headers: Vec<Header>,
-    /// Including those that were left out.
+    /// The number of headers, including those that were left out.
     header_count: usize,
 }
 

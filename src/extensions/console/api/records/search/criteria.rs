@@ -7,16 +7,17 @@ use purlin_records::typed::NumberFormat;
 use purlin_records::typed::text::unescaped;
 use serde_json::Value;
 
-/// Bytes of the text to find, which bound the work per byte searched.
+/// The most bytes of the text to find, which bounds the work per byte searched.
 const SEARCH_TEXT_BYTES_MAX: usize = 256;
 
-/// A record must satisfy all that are given.
+/// The conditions of a search. A record must satisfy all that are given.
 pub(super) struct Criteria {
     /// Part of the key, the value or a header's value, in any ASCII case.
     text: Option<String>,
     /// The whole key.
     key: Option<String>,
-    /// The same, if it is a JSON object. A decoded key may differ from it in spacing and order.
+    /// The key, parsed, if it is a JSON object. A decoded key may differ from it in spacing and
+    /// order.
     key_object: Option<Value>,
     /// A header's name, and its whole value.
     header: Option<(String, Option<String>)>,
@@ -48,7 +49,8 @@ impl Criteria {
         Ok(Self { text: text.map(str::to_owned), key, key_object, header })
     }
 
-    /// A key that was decoded to a JSON string also matches without its quotes.
+    /// Whether the record satisfies all conditions. A key that was decoded to a JSON string also
+    /// matches without its quotes.
     pub(super) fn matches(&self, record: &ConsumerRecord, has_json_key: bool) -> bool {
         let equals = |wanted: &Option<String>, field: Option<&[u8]>| {
             wanted.as_ref().is_none_or(|wanted| field == Some(wanted.as_bytes()))
@@ -81,7 +83,8 @@ impl Criteria {
     }
 }
 
-/// A 64-bit Protobuf integer is decoded as a string, and may be asked for as a number.
+/// Compares two JSON values. A 64-bit Protobuf integer is decoded as a string, and may be asked for
+/// as a number.
 fn is_same(decoded: &Value, wanted: &Value) -> bool {
     match (decoded, wanted) {
         (Value::String(digits), Value::Number(number)) => {
@@ -97,8 +100,8 @@ fn is_same(decoded: &Value, wanted: &Value) -> bool {
     }
 }
 
-/// Ignores ASCII case. Tests the needle's first and last byte at eight positions at once, and
-/// compares the rest only where both fit.
+/// Whether `haystack` contains `needle`, in any ASCII case. Tests the needle's first and last byte
+/// at eight positions at once, and compares the rest only where both fit.
 fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const LOWER_CASE: u64 = ONES * 0x20;
@@ -111,7 +114,7 @@ fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     let mut at = 0;
     while let Some((starts, ends)) = word(at).zip(word(at + needle.len() - 1)) {
         let differences = ((starts ^ firsts) | (ends ^ lasts)) & !LOWER_CASE;
-        // The top bit of each zero byte, and perhaps of some others.
+        // This sets the top bit of each zero byte, and perhaps of some others.
         let mut candidates = differences.wrapping_sub(ONES) & !differences & (ONES << 7);
         while candidates != 0 {
             if is_at(at + candidates.trailing_zeros() as usize / 8) {

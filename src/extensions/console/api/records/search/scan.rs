@@ -1,4 +1,4 @@
-//! Reads the range of a search, and keeps count of how far it is.
+//! Reads the range of a search, and tracks its progress.
 
 use super::criteria::Criteria;
 use super::query::Query;
@@ -20,13 +20,14 @@ use tokio::sync::mpsc;
 
 /// Milliseconds for which a search waits for a partition, as during a failover.
 const SEARCH_STALL_MS_MAX: u64 = 20_000;
-/// Bytes of one of its fetches.
+/// The most bytes in one fetch of a search.
 const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// The lines of a response. Only the first item may be an error.
 pub(super) type Lines = mpsc::Sender<Result<String, Error>>;
 
-/// Waits while the reader is behind. A reader that is gone ends the search elsewhere.
+/// Sends a line, and waits while the client is behind. The task that runs the search notices a
+/// client that is gone.
 pub(super) async fn send(lines: &Lines, line: Value) {
     let _ = lines.send(Ok(format!("{line}\n"))).await;
 }
@@ -38,7 +39,7 @@ struct Span {
     end: i64,
 }
 
-/// How far a search is.
+/// The progress of a search.
 #[derive(Default)]
 pub(super) struct Tally {
     spans: BTreeMap<i32, Span>,
@@ -49,7 +50,7 @@ pub(super) struct Tally {
     failed: usize,
     first_failure: Option<String>,
     warning: Option<String>,
-    /// Records of which only the bytes were searched.
+    /// The number of records that could not be decoded, so that only their bytes were searched.
     undecoded: usize,
     first_undecoded: Option<String>,
 }
@@ -143,7 +144,7 @@ impl Scan {
         Ok((Self { consumer, filter }, tally))
     }
 
-    /// Returns why it ended.
+    /// Searches the range, and returns why the search ended.
     pub(super) async fn read(
         &mut self,
         query: &Query,
