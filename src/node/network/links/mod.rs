@@ -60,8 +60,7 @@ impl Monitor {
         let mut due = Instant::now();
         loop {
             tokio::select! {
-                // Responses are handled first, so that a busy process does not count them as
-                // missing.
+                // Responses first, so that a busy process counts no false silence.
                 biased;
                 () = shutdown.wait() => return,
                 Some((way, pong)) = pings.next() => task.take(way, pong),
