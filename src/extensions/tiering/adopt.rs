@@ -60,7 +60,8 @@ impl Tiering {
     }
 }
 
-/// Adopting a newer `pointer` evicts the local log, so it must have the objects for that.
+/// Fails if adopting the newer `pointer` would lose records. Adoption evicts the local log, so the
+/// bucket must have the objects for the offsets that this copy has uploaded.
 pub(super) async fn check_replacement(
     tiering: &Tiering,
     store: &Store,
@@ -70,7 +71,7 @@ pub(super) async fn check_replacement(
 ) -> Result<(), Error> {
     let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
     let own = topic.bounds(index);
-    // Records beyond its own uploads need the operator's consent.
+    // Later local records are not checked: the operator consents to losing them.
     let local = own.log_start.max(pointer.first.0)
         ..own.pointer().map_or(Offset::ZERO, |uploaded| uploaded.end.min(pointer.end));
     if local.is_empty() || pointer.manifest.generation <= own.generation() {
@@ -120,7 +121,8 @@ impl Target<'_> {
         Ok(manifest)
     }
 
-    /// The manifest, if all its pages can be read. The cache may have one that the bucket has lost.
+    /// Reads the manifest, and fails unless all its pages can be read. The cache alone proves
+    /// nothing, because it may hold a manifest that the bucket has lost.
     async fn whole_manifest(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
         let manifest = match *home == self.home && self.bounds.pointer() == Some(*pointer) {
             true => Manifest::clone(&*self.manifest().await?),
@@ -151,7 +153,7 @@ impl Target<'_> {
             }
             Err(error) if error.is_loss() && may_rebuild => {
                 let start = self.bounds.start().max(pointer.first.0);
-                // Health should name the object to bring back.
+                // If the rebuild fails too, the first error names the object to bring back.
                 self.rebuilt(&home, &pointer, start..local_start.min(pointer.end))
                     .await
                     .map_err(|failure| if failure.is_loss() { error } else { failure })?

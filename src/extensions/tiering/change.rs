@@ -1,4 +1,4 @@
-//! The next manifest of a partition, from its draft to its commit.
+//! Builds the next manifest of a partition's tier, stores it and commits it.
 
 use super::fence::Intent;
 use super::policy::Expiry;
@@ -13,7 +13,7 @@ use purlin_remote::{Entry, Home, Manifest, Objects, Source, Store, settled};
 use purlin_replication::partition::Partition;
 use std::sync::Arc;
 
-/// Index pages that one manifest expires.
+/// The most index pages that one change opens to expire their blocks.
 const ROUND_PAGES_MAX: usize = 16;
 
 /// A partition's tier, as its leader sees it at one moment.
@@ -49,7 +49,7 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// The partition's snapshot of this id, in place of its tier.
+    /// Returns a target that addresses the partition's snapshot `id` instead of its tier.
     pub(super) fn in_snapshot(&self, id: ClusterId) -> Result<Self, Error> {
         let store = self.tiering.store()?.snapshots(self.prefix)?;
         let home = Home::new(id, self.home.topic);
@@ -65,13 +65,13 @@ impl<'a> Target<'a> {
         Objects { store: &self.store, home: &self.home, index: self.index }
     }
 
-    /// Must precede every write and deletion.
+    /// Checks that this cluster still holds the bucket. Call it before every write and deletion.
     pub(super) async fn permit(&self) -> Result<(), Error> {
         let intent = Intent::Write(Some(self.home.topic));
         self.tiering.fence.permit(self.tiering, self.prefix, intent).await
     }
 
-    /// Must also precede a deletion of records or manifests.
+    /// Whether no other copy of the cluster objects. Check it before deleting records or manifests.
     pub(super) async fn may_delete(&self) -> Result<bool, Error> {
         self.tiering.may_delete(self.prefix).await
     }
@@ -103,17 +103,19 @@ impl<'a> Target<'a> {
     }
 }
 
+/// The draft of a partition's next manifest.
 pub(super) struct Change<'a> {
     pub(super) target: &'a Target<'a>,
     pub(super) generation: u64,
     pub(super) manifest: Manifest,
-    /// Whether some offset that it has uploaded has no record.
+    /// Whether compaction has left gaps in the offsets that this change uploaded.
     pub(super) has_gaps: bool,
     /// One entry for each object that the draft no longer needs.
     garbage: Vec<Entry>,
 }
 
 impl Change<'_> {
+    /// Replaces the index page at `index` by the entries that it lists.
     async fn unfold(&mut self, index: usize) -> Result<(), Error> {
         let entry = self.manifest.entries()[index].clone();
         self.manifest.unfold(index, &self.target.page(&entry).await?);
@@ -121,7 +123,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Drops expired blocks. If it leaves a page in front, another change has to go on.
+    /// Drops expired blocks. If the first entry is still an index page afterwards, a later change
+    /// has to continue.
     pub(super) async fn expire(&mut self, expiry: &Expiry) -> Result<(), Error> {
         let mut pages = 0;
         while let Some(first) = self.manifest.entries().first() {
@@ -134,7 +137,7 @@ impl Change<'_> {
                 let is_deleted = first.end <= expiry.log_start;
                 pages += 1;
                 match self.unfold(0).await {
-                    // DeleteRecords gets past a lost page. The sweep finds what it listed.
+                    // A lost page must not block DeleteRecords. A sweep removes its objects.
                     Err(Error::Remote(error)) if is_deleted && error.is_loss() => {
                         self.manifest.pop_front();
                     }
@@ -164,8 +167,8 @@ impl Change<'_> {
         Ok(pointer)
     }
 
-    /// Stores and commits the manifest, with `evict` also as the local start. Returns the objects
-    /// that may be deleted once its head is written.
+    /// Stores and commits the manifest. With `evict`, its end also becomes the local log start.
+    /// Returns the objects that may be deleted once its head is written.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
         let target = self.target;
         let pointer = self.store().await?;

@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Heads come first, so that a restore never finds one without its objects.
+/// The directories of a topic, in the order of deletion. Heads come first, so that a restore never
+/// finds one without its objects.
 const KINDS: [&str; 3] = ["heads", "retired", "topics"];
 
-/// One node's progress. A topic is cleared when it is due, and again after uploads that were
-/// in flight have ended.
+/// Tracks this node's progress in clearing deleted topics. A topic is cleared when it is due, and
+/// again after uploads that were in flight have ended.
 #[derive(Default)]
 struct Collector {
     /// When each topic was cleared first and last.
@@ -125,7 +126,7 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
         };
         if let Some(pointer) = pointer {
             match objects.inventory(&pointer).await {
-                // An earlier attempt has got to the pages, which follow the blocks.
+                // Pages are deleted after blocks, so an earlier attempt has removed the blocks.
                 Err(purlin_remote::Error::Missing(_)) => {}
                 inventory => all.push(inventory?),
             }

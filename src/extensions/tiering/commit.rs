@@ -1,4 +1,4 @@
-//! Commits the decisions of all partitions of a node together.
+//! Batches the changes of log bounds from all partitions of a node into shared Raft entries.
 
 use super::{Error, Proposal, Quorum, Tiering};
 use crate::limits::ROUNDS_MAX;
@@ -40,7 +40,8 @@ impl Commits {
         }
     }
 
-    /// Afterwards, this node's image has all that was committed before the call.
+    /// Commits `advances`. Afterwards, this node's image has all that was committed before the
+    /// call, so an empty list serves as a read barrier.
     pub(super) async fn submit(&self, advances: Vec<Advance>) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
         let call = async {

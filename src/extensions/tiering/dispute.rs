@@ -1,11 +1,12 @@
 //! Keeps a copy that has taken the bucket from deleting what its original needs (decision 081).
 //!
 //! A copy of an idle or stopped cluster looks like a restart, and its original then looks like an
-//! outdated copy. So the keeper *watches* the claim, and every fenced node writes a *dispute*. The
-//! bucket states the *notice* that its holder needs for that.
+//! outdated copy. So the keeper (the node that writes the catalog) *watches* the bucket's claim,
+//! and every fenced node writes a *dispute*, which blocks deletions. The bucket states the
+//! *notice*: the time that its holder needs to detect a takeover and write a dispute.
 //!
-//! Invariant: a node deletes no records from the bucket until the notice that it found at its
-//! start has passed, or while the bucket has another history's dispute.
+//! Invariant: a node deletes no records from the bucket until the notice that it found at its start
+//! has passed, or while the bucket has another copy's dispute.
 
 use super::fence::Intent;
 use super::{Error, Tiering};
@@ -18,19 +19,20 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The notice, unless half of the grace period is shorter.
+/// The length of the notice, unless half of the grace period is shorter.
 const NOTICE_MS_MAX: u64 = 240_000;
 
-/// Readings of the claim within one notice, so that some may fail.
+/// How many times the claim is read within one notice, so that some reads may fail.
 const WATCHES_PER_NOTICE: u64 = 4;
 
-/// The stored objection of a history that does not have the bucket.
+/// The stored objection of a copy of the cluster that does not hold the bucket.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Dispute {
-    /// Committed as a claim, so that its history knows the dispute for its own.
+    /// A number that its author has committed as a claim, and by which it recognises the dispute.
     number: u64,
-    /// It stays when its history leaves the prefix: that history lost the bucket while it ran, and
-    /// is likely the original, or it has overwritten the dispute of a third.
+    /// Whether the dispute stays when its author moves to another prefix. It does if the author
+    /// lost the bucket while it ran, and so is likely the original, or overwrote an earlier
+    /// dispute.
     is_lasting: bool,
 }
 
@@ -38,7 +40,7 @@ struct Dispute {
 enum Found {
     None,
     Own(Dispute),
-    /// An unreadable dispute counts too.
+    /// The dispute is another copy's, or cannot be decoded.
     Foreign,
 }
 
@@ -59,7 +61,7 @@ struct Known {
 }
 
 impl CompetingClusters {
-    /// Deletes nothing for this long.
+    /// Holds back deletions for at least `ms` from now, up to `NOTICE_MS_MAX`.
     pub(super) fn give_notice(&self, ms: u64) {
         let mut known = self.0.lock();
         let ends = Instant::now() + Duration::from_millis(ms.min(NOTICE_MS_MAX));
@@ -80,7 +82,7 @@ impl CompetingClusters {
         self.is_disputed() || self.notice_left_ms() > 0
     }
 
-    /// For a new prefix, which nobody else uses.
+    /// Resets the state when the cluster moves to a new prefix, which no other copy uses.
     pub(super) fn forget(&self) {
         *self.0.lock() = Known::default();
     }
@@ -117,13 +119,14 @@ impl Tiering {
         Ok(())
     }
 
-    /// Whether the claim, last read at this time, should be read again.
+    /// Whether the claim, which was read at `last`, should be read again.
     pub(super) fn is_watch_due(&self, last: Instant) -> bool {
         let notice_ms = Some(self.notice_ms()).filter(|ms| *ms > 0).unwrap_or(NOTICE_MS_MAX);
         last.elapsed() >= Duration::from_millis(notice_ms / WATCHES_PER_NOTICE)
     }
 
-    /// Must precede a deletion of records under `prefix`. False while another copy may need them.
+    /// Whether records under `prefix` may be deleted, which is false while another copy may need
+    /// them. Call it before every such deletion.
     pub async fn may_delete(&self, prefix: ClusterId) -> Result<bool, Error> {
         if self.competitors.hold_deletions() {
             return Ok(false);
@@ -169,7 +172,8 @@ impl Tiering {
         Ok(is_disputed)
     }
 
-    /// Objects to the history that has fenced this node. `is_ousted` if that happened while it ran.
+    /// Writes a dispute against the copy that has fenced this node. `is_ousted` says that this node
+    /// lost the bucket while it was running.
     pub(super) async fn dispute(
         &self,
         store: &Store,
@@ -265,7 +269,7 @@ impl Tiering {
             let read = async {
                 self.fence.permit(self, prefix, Intent::Watch).await?;
                 self.read_dispute(store, prefix).await?;
-                // Nodes of this cluster that start later owe the earlier notice too.
+                // A shorter notice is not stated yet, since nodes that start now must wait too.
                 if self.competitors.hold_deletions() {
                     return Ok(());
                 }

@@ -1,7 +1,8 @@
 //! Keeps a copy of a cluster from writing to a bucket that is ahead of it (decision 081).
 //!
-//! A *claim* is a random number that is committed, and then written to the bucket. A claim or a head
-//! that the current metadata lacks is therefore the work of another history.
+//! A *claim* is a random number that is committed, and then written to the bucket. A claim or a
+//! head that the current metadata lacks is therefore the work of another *history*: a copy of the
+//! cluster whose metadata has diverged from this one's.
 
 use super::adopt::check_replacement;
 use super::{Error, Tiering, dispute};
@@ -19,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Heads that one metadata entry adopts.
+/// The most heads that one metadata entry adopts.
 const ADOPTIONS_MAX: usize = 1_000;
 
 /// This node's evidence that the bucket is not ahead.
@@ -32,7 +33,7 @@ struct Proof {
     /// The metadata before that claim.
     image: Arc<Image>,
     checked: Instant,
-    /// Shared with those that waited for the failed request.
+    /// The last failed request. Callers that waited for it get the same error.
     failure: Option<(Instant, purlin_remote::Error)>,
 }
 
@@ -40,14 +41,16 @@ struct Proof {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Intent {
     Read,
-    /// Records wait for their upload, which a copy made meanwhile must not overtake.
+    /// Records are waiting for their upload. An old claim is renewed, so that a copy of the cluster
+    /// made meanwhile cannot upload first.
     Wait,
-    /// No earlier reading permits it: the last uploads may have gone to an empty mount point.
+    /// Local records will be evicted. The claim is always read anew, because the last uploads may
+    /// have gone to an empty mount point.
     Evict,
     Write(Option<TopicId>),
-    /// To learn whether a copy has taken the bucket.
+    /// The caller only checks whether another copy has taken the bucket.
     Watch,
-    /// Only to learn whether this node can write.
+    /// The caller only checks whether this node can write.
     Probe,
 }
 
@@ -139,13 +142,15 @@ impl Fence {
 
 async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, purlin_remote::Error> {
     let name = format!("{prefix}/claim");
-    // No loss: nothing can rebuild a claim, and the download may be at fault.
+    // This is not reported as a loss: nothing can rebuild a claim, and the download may be at
+    // fault.
     let corrupt = || {
         purlin_remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"))
     };
     store.get(&name).await?.map(|bytes| format::unseal(&bytes).ok_or_else(corrupt)).transpose()
 }
 
+/// Reads the bucket's claim, and fails with `Fenced` if another copy of the cluster made it.
 async fn own_claim(
     tiering: &Tiering,
     store: &Store,

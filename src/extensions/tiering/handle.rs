@@ -8,11 +8,11 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-/// What the metadata asks of the task.
+/// The task's leader epoch and settings, taken from the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Orders {
     pub(super) epoch: LeaderEpoch,
-    /// `None` once tiering is turned off.
+    /// The topic's tiering configs, or `None` once tiering is turned off.
     pub(super) config: Option<TierConfig>,
     pub(super) upload_interval_ms: u64,
     pub(super) sweep_interval_ms: u64,
@@ -24,7 +24,7 @@ pub(super) struct Report {
     pub(super) pending_bytes: u64,
     pub(super) due_since_ms: Option<i64>,
     pub(super) problem: Option<String>,
-    /// The newest head in the bucket covers all that is kept below this.
+    /// The newest head in the bucket covers all retained records below this offset.
     pub(super) uploaded: Offset,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flush {
     Requested,
-    /// It ends once the head covers this offset.
+    /// The flush ends once the head covers this offset.
     Upto(Offset),
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Shared {
     pub(super) flush: Mutex<Option<Flush>>,
     /// A deletion waits for the records below this, so no copy lag applies to them.
     pub(super) doomed_upto: Mutex<Offset>,
-    /// What a verification has found, for the next sweep.
+    /// The lost blocks that a verification has found. The next sweep takes them.
     pub(super) lost: Mutex<Option<Vec<Entry>>>,
     pub(super) wake: Arc<Notify>,
 }
@@ -78,7 +78,7 @@ impl Handle {
         problem.map_or(Ok(false), Err)
     }
 
-    /// As [`Self::flush_upto`], but past a copy lag.
+    /// Like [`Self::flush_upto`], but overrides a configured copy lag.
     pub(super) fn save_upto(&self, end: Offset) -> bool {
         {
             let mut doomed = self.shared.doomed_upto.lock();
@@ -97,7 +97,7 @@ impl Handle {
         self.report().problem.is_none() && self.shared.flush.lock().is_some()
     }
 
-    /// Returns false if the orders need a new task.
+    /// Passes new orders to the task. Returns false if it has ended or is for another epoch.
     pub(super) fn update(&self, orders: Orders) -> bool {
         let mut known = self.shared.orders.lock();
         let fits = known.epoch == orders.epoch && !self.task.is_finished();

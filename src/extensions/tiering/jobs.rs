@@ -1,7 +1,8 @@
 //! The uploads that restore points have ordered from this node, as one job for each topic.
 //!
-//! A job ends with its point, unless the keeper has set it aside. It then goes on while later points
-//! leave its topic out, for as long as the keeper asks about it.
+//! A job ends with its point, unless the keeper (the node that takes the points) has set it aside
+//! as too slow. It then continues for as long as the keeper polls it, and later points leave its
+//! topic out.
 
 use super::point::Copied;
 use crate::limits::POINT_ABANDONED_MS;
@@ -33,7 +34,7 @@ struct Job {
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
-/// Tells a job that is slow from one that only waits for others.
+/// A flag that is set when a job starts to upload. It distinguishes a slow job from a queued one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Begun(Arc<AtomicBool>);
 

@@ -1,4 +1,4 @@
-//! The task that tends one partition's tier during one leader epoch.
+//! The task that uploads, evicts and expires one partition's records during one leader epoch.
 
 use super::change::Target;
 use super::fence::Intent;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 
-/// Sweeps within one grace period, while deleted records wait for its end.
+/// The number of sweeps per grace period, while deleted records wait for that period to end.
 const SWEEPS_PER_GRACE: u64 = 4;
 /// Pause after a failed rebuild of a manifest, which may have downloaded the whole partition.
 const REBUILD_RETRY_MS: u64 = 600_000;
@@ -74,7 +74,7 @@ pub(super) fn start(
 /// The manifest whose head this task has written.
 struct Published {
     pointer: Pointer,
-    /// Kept here, so that retention needs no request while nothing expires.
+    /// The manifest's first entry, cached so that retention needs no request while nothing expires.
     first: Option<Entry>,
 }
 
@@ -84,19 +84,20 @@ struct Leader {
     schedule: Schedule,
     position: Option<Position>,
     published: Option<Published>,
-    /// What the last commit has dropped.
+    /// The objects that the last commit has dropped. They are deleted once its head is written.
     garbage: Vec<Entry>,
     swept: Instant,
-    /// Below the configured interval while orphans are likely.
+    /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
-    /// Orphans wait for the next generation.
+    /// Whether a commit is needed because orphans of the next generation cannot be swept before it.
     owes_commit: bool,
     rebuild_failed: Option<Instant>,
-    /// Deleted records wait for the end of their grace period.
+    /// Whether deleted records are waiting for the end of their grace period.
     has_retired: bool,
-    /// The last sweep left its garbage for another copy of the cluster.
+    /// Whether deletions were put off because another copy of the cluster may need the objects.
     is_sweep_held: bool,
-    /// Unlike the other configs, it still applies once tiering is turned off.
+    /// Whether objects attached from another cluster are deleted too. Unlike the other configs,
+    /// this still applies once tiering is turned off.
     deletes_attached: bool,
 }
 
@@ -125,7 +126,7 @@ impl Leader {
                 }
                 Err(error) => {
                     self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
-                    // Only once the failure has lasted.
+                    // Reads are probed only after a repeated failure.
                     if error.is_unavailable() && backoff.attempts() > 0 {
                         Box::pin(partition.tiered().probe_reads()).await;
                     }
@@ -172,13 +173,13 @@ impl Leader {
         let (bounds, pauses, is_copy) = {
             let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
-            // Deleting by outdated configs could not be undone.
+            // The configs are read anew, because a deletion by outdated ones cannot be undone.
             self.orders.config =
                 image.tier_config(topic, tiering.host.node, &tiering.host.statics());
             let own = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
             self.deletes_attached =
                 REMOTE_DELETE_ATTACHED.get(&own) && !image.state().bucket().has_left();
-            // Any grace period leaves deletions to the sweeps, which can put them off.
+            // A nonzero grace period leaves deletions to the sweeps, which can put them off.
             let grace_ms_min = u64::from(tiering.competitors.hold_deletions());
             self.orders.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
             let is_copy = image.state().mirrors().is_mirrored(topic.id);
@@ -293,7 +294,8 @@ impl Leader {
         if let Some(pointer) = bounds.pointer()
             && let Ok(target) = Target::new(tiering, partition, self.orders.epoch, bounds)
         {
-            // Afterwards only the head tells what the tier had. But turning off must work without the bucket.
+            // The head is written first, since it will be the only record of the tier. A failure is
+            // ignored, because turning tiering off must work without the bucket.
             let _ = timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&target, pointer))
                 .await;
         }
@@ -307,7 +309,7 @@ impl Leader {
         let _round = tiering.begin_round(partition.topic_id()).await;
         if bounds.pointer().is_some() || std::mem::take(&mut self.owes_commit) {
             if held_from(tiering, partition).max(bounds.start()) < bounds.log_start {
-                // Tried again soon, without a finding of its own.
+                // Dead letters are still held. `Superseded` is retried soon, and is not reported.
                 return Err(Error::Superseded);
             }
             if let Err(fenced @ Error::Fenced(_)) = tiering.store() {
@@ -346,7 +348,7 @@ impl Leader {
         if pointer.manifest.generation == 1
             && first.as_ref().is_some_and(|entry| entry.home.is_some())
         {
-            // Health should tell at once whether the restored objects exist.
+            // A sweep runs at once, so that health shows whether the restored objects exist.
             self.sweep_within_ms = 0;
         }
         let before = self.published.replace(Published { pointer, first });
@@ -399,7 +401,7 @@ impl Leader {
         match checked {
             Err(error) if error.is_loss() => {
                 self.rebase(target, pointer, local).await?;
-                // Corrupt downloads must not cause one commit after another.
+                // The next sweep is delayed, so that corrupt downloads cannot cause a commit loop.
                 (self.swept, self.sweep_within_ms) = (Instant::now(), SWEEP_SOON_MS);
                 Ok(true)
             }
@@ -407,14 +409,15 @@ impl Leader {
         }
     }
 
-    /// Reports the lost blocks that have left the disks, and replaces the others.
+    /// Uploads lost blocks again if their records are still local, and reports the others as
+    /// faults. Returns whether the tier changed.
     async fn upload_again(
         &mut self,
         target: &Target<'_>,
         lost: &[Entry],
         local: &LocalLog,
     ) -> Result<bool, Error> {
-        // An eviction may have moved it during this step.
+        // An eviction may have moved the local log start during this step.
         let image = target.tiering.metadata.image();
         let decided =
             image.topic_by_id(target.home.topic).ok_or(Error::Superseded)?.bounds(target.index);
@@ -469,7 +472,8 @@ impl Leader {
         })
     }
 
-    /// Returns whether it committed a manifest. What succeeds is committed although the rest fails.
+    /// Expires and uploads records, and returns whether it committed a manifest. After a partial
+    /// failure, it still commits the part that succeeded.
     async fn change(
         &mut self,
         target: &Target<'_>,
@@ -504,7 +508,7 @@ impl Leader {
         }
         self.garbage = change.commit(false).await?;
         if self.orders.grace_ms > 0 {
-            // A retired head may need any of it, so it is left to the sweeps.
+            // A retired head may still need these objects, so the sweeps delete them later.
             self.garbage.clear();
         }
         if !dropped.is_empty() {
@@ -584,7 +588,8 @@ fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Op
     let topic = image.topic_by_id(target.home.topic)?;
     let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
-    // Another cluster's defaults could delete the restored records.
+    // The retention in force is stored, or another cluster's defaults could delete restored
+    // records.
     let total = config.map_or(Retention { ms: -1, bytes: -1 }, |config| config.total);
     let retention = [(RETENTION_MS.name, total.ms), (RETENTION_BYTES.name, total.bytes)];
     let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));

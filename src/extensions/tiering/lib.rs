@@ -1,8 +1,10 @@
 //! Moves the records of tiered topics to the bucket, and expires them there (decision 080).
 //!
-//! Each partition that this node leads has one task. A change takes five steps, and a crash may
-//! follow any of them: upload the objects, write a manifest, commit its pointer, write a head, and
-//! only then delete what is no longer needed, locally or in the bucket.
+//! A *manifest* lists a partition's objects. The metadata has a *pointer* to it, and a *head*
+//! repeats that pointer in the bucket, for restores. Each partition that this node leads has one
+//! task. A change takes five steps, and a crash may follow any of them: upload the objects, write a
+//! manifest, commit its pointer, write a head, and only then delete what is no longer needed,
+//! locally or in the bucket.
 //!
 //! Invariants:
 //! - Only records below the last stable offset are uploaded.
@@ -90,7 +92,7 @@ impl Error {
         matches!(self, Self::Remote(error) if error.is_loss())
     }
 
-    /// Whether it comes from a failover or a deletion, and not from a fault.
+    /// Whether the error comes from a failover or a deletion, and not from a fault.
     fn is_race(&self) -> bool {
         use partition::Error::{
             FencedEpoch, NotLeader, OffsetNotAvailable, OffsetOutOfRange, UnknownEpoch,
@@ -104,7 +106,7 @@ impl Error {
     }
 }
 
-/// For health and metrics.
+/// The state of tiering on this node, for health and metrics.
 #[derive(Debug)]
 pub struct Status {
     pub url: Option<String>,
@@ -141,7 +143,7 @@ pub struct PartitionStatus {
 struct Access {
     url: Option<String>,
     link: Option<Store>,
-    /// Whether the bucket is known to be this history's.
+    /// Whether this cluster is known to hold the bucket, and no other copy of it.
     is_proven: bool,
     unwatched: Option<String>,
     fenced: Option<String>,
@@ -163,15 +165,16 @@ pub struct Tiering {
     points: Points,
     rounds: Semaphore,
     round_turns: turns::Turns,
-    /// For the upload quota and the memory.
+    /// Makes topics take turns for the upload quota and the upload memory.
     object_turns: turns::Turns,
-    /// One permit for each byte.
+    /// The memory for objects that are being uploaded, with one permit for each byte.
     upload_memory: Semaphore,
     upload_bytes_max: usize,
 }
 
 impl Tiering {
-    /// Also gives the partitions of `host` their reader. Nothing runs until [`Self::run`].
+    /// Creates the service, and installs the remote reader for the partitions of `host`. Nothing
+    /// runs until [`Self::run`].
     pub fn new(host: Arc<Core>, metadata: Arc<dyn Quorum>) -> Arc<Self> {
         let upload_bytes_max =
             host.config.memory_budget().share(Pool::UPLOADS).max(OBJECT_BYTES as usize);
@@ -232,7 +235,8 @@ impl Tiering {
         })
     }
 
-    /// Must precede a write under `prefix` that belongs to no topic.
+    /// Checks that this cluster still holds the bucket. Call it before a write under `prefix` that
+    /// belongs to no topic.
     pub async fn permit_write(&self, prefix: ClusterId) -> Result<(), String> {
         self.fence
             .permit(self, prefix, fence::Intent::Write(None))
@@ -258,6 +262,7 @@ impl Tiering {
         u128::from_be_bytes(self.metadata.random_id()) as u64
     }
 
+    /// Commits a change of the bucket's state to the metadata.
     async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
         self.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
     }
@@ -272,7 +277,7 @@ impl Tiering {
         }
     }
 
-    /// Takes no partition's lock, so it responds while a disk hangs.
+    /// Returns the status. It takes no partition's lock, so it responds while a disk hangs.
     pub fn status(&self) -> Status {
         let image = self.metadata.image();
         let now_ms = self.host.clock.monotonic_ms();

@@ -14,13 +14,13 @@ pub(crate) const BLOCK_BYTES: u64 = 4 * MIB;
 /// Bytes that an upload reads from the log at a time.
 pub(crate) const READ_BYTES: u64 = MIB;
 
-/// Partitions of a node that change their tier at once.
+/// The most partitions of a node that change their tier at once.
 pub(crate) const ROUNDS_MAX: usize = 64;
 
 /// How long the store's client retries a request.
 pub const RETRY_MS: u64 = 2_000;
 
-/// Shortest time between two looks at a partition without a backlog.
+/// The shortest time between two checks of a partition that has no backlog.
 pub const LOOK_MS: u64 = 500;
 
 /// Longest pause after a failure.
@@ -38,10 +38,10 @@ pub(crate) const CLAIM_RENEW_MS: u64 = 60_000;
 /// How long a stopping node waits for its uploads, in all.
 pub const FLUSH_MS_MAX: u64 = 10_000;
 
-/// A restore point that nobody has asked about for so long is given up.
+/// A restore point is abandoned if the keeper has not polled it for this long.
 pub(crate) const POINT_ABANDONED_MS: u64 = 120_000;
 
-/// It is also replaced once it exceeds twice its log by this much.
+/// A snapshot is replaced once it exceeds twice the size of its log by this much.
 pub(crate) const SNAPSHOT_SLACK_BYTES: u64 = MIB;
 
 /// Threads that upload and download.

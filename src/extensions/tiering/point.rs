@@ -1,5 +1,6 @@
-//! A leader's part in a restore point: it names its offsets, and then puts them into the bucket
-//! (decision 082). The messages travel between nodes, so the order of their fields is a format.
+//! A leader's part in a restore point: it reports its offsets, and then uploads the records up to
+//! them (decision 082). The messages travel between nodes, so the order of their fields must not
+//! change.
 
 use super::change::Target;
 use super::jobs::{Begun, Jobs, Outcome};
@@ -23,10 +24,10 @@ use tokio::time::{Instant, sleep, timeout};
 const POINT_POLL_MS: u64 = 1_500;
 /// How long a restore point waits for open transactions to end, before it copies their records.
 const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
-/// Snapshots that a node extends at once.
+/// The most snapshots that a node extends at once.
 const SNAPSHOTS_MAX: usize = 16;
 
-/// One leadership of a partition.
+/// Identifies a partition in one leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Led {
     pub topic: TopicId,
@@ -37,12 +38,13 @@ pub struct Led {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PolledOffsets {
     pub cut: OffsetSnapshot,
-    /// Saving these offsets would write nothing.
+    /// Whether the bucket already has all that a point at these offsets needs.
     pub is_saved: bool,
-    /// Its snapshot is due for a check.
+    /// Whether the objects of the partition's snapshot are due for a check.
     pub wants_check: bool,
 }
 
+/// The keeper's request to upload a partition's records up to `cut`, extending `previous`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
     pub led: Led,
@@ -50,7 +52,7 @@ pub struct Order {
     pub previous: Option<Snapshot>,
 }
 
-/// A fulfilled [`Order`].
+/// The result of a completed [`Order`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Copied {
     pub saved: Saved,
@@ -80,10 +82,11 @@ pub struct Points {
 struct Current {
     id: u64,
     requested_at: Instant,
-    /// `None` once the uploads have begun.
+    /// The holds that keep the cleaner from the polled offsets. `None` once the uploads have begun.
     holds: Option<BTreeMap<Led, Hold>>,
 }
 
+/// A partition's latest snapshot, and the result of its last check.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     saved: Saved,
@@ -96,7 +99,7 @@ struct Known {
 enum Way {
     Snapshot,
     Tier,
-    /// Its configs delay or stop uploads, so a point does not wait for them.
+    /// The topic's configs delay or stop uploads, so a point does not wait for its records.
     Delayed,
 }
 
@@ -178,8 +181,8 @@ impl Points {
         })
     }
 
-    /// The offsets now. With the id of a point, they stay available for [`Self::save`]. May wait for
-    /// the disk.
+    /// Returns the current offsets of these partitions. If `point` is given, their records stay
+    /// available for [`Self::save`]. May wait for the disk.
     pub fn poll_offsets(
         &self,
         tiering: &Tiering,
@@ -233,7 +236,8 @@ impl Points {
         self.jobs.retain(current.as_ref().map(|current| current.id));
     }
 
-    /// Starts the uploads unless they run, and waits a little. `None` while they go on.
+    /// Starts the uploads unless they are running, and waits briefly. Returns `None` until they
+    /// end.
     pub async fn save(
         &self,
         tiering: &Arc<Tiering>,
@@ -273,7 +277,7 @@ impl Points {
         self.jobs.running(point)
     }
 
-    /// Lets the uploads of a topic outlast their point. `None` while they go on.
+    /// Lets the uploads of a topic outlast their point. Returns `None` until they end.
     pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
         self.jobs.follow(point, topic)
     }
@@ -284,7 +288,7 @@ struct PointSaver {
     tiering: Arc<Tiering>,
     snapshots: Semaphore,
     turns: Turns,
-    /// Until when open transactions are waited for.
+    /// The deadline for open transactions to end, after which their records are copied.
     settled: Instant,
     sweep_ms: u64,
 }
@@ -354,7 +358,7 @@ async fn copy(
             if follows_loss {
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
-            // Before the copy, which a corrupt range may fail.
+            // The previous snapshot is set first, because a corrupt range may fail the copy.
             partition.point.set_snapshot(
                 led.epoch,
                 target.home.cluster,

@@ -1,4 +1,4 @@
-//! When a leader uploads, and what expires. Pure.
+//! Decides when a leader uploads and which blocks expire. It does no I/O.
 
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use purlin_base::env::clock::Clock;
@@ -13,9 +13,9 @@ use std::ops::Range;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Upload {
     pub(super) offsets: Range<Offset>,
-    /// No fewer than those offsets hold.
+    /// An upper bound on the size of the records at those offsets.
     pub(super) bytes: u64,
-    /// A rest below this size waits for more records.
+    /// A remainder below this size is not uploaded, and waits for more records.
     pub(super) rest_bytes: u64,
     pub(super) block_bytes: u64,
 }
@@ -28,10 +28,11 @@ impl Upload {
     }
 }
 
-/// How long records wait where restore points upload them once per interval. The leader steps in
-/// only if a point is overdue, since an upload just before the point's would be one too many.
+/// The leader's own upload interval in a cluster whose restore points already upload once per
+/// interval. The leader steps in only if a point is overdue, since an upload just before the
+/// point's would be redundant.
 pub(super) fn interval_behind_points(interval_ms: u64) -> u64 {
-    /// The keeper looks every 5 s whether a point is due, or more often with a shorter interval.
+    /// The keeper checks every 5 s whether a point is due, or more often with a shorter interval.
     const POINT_DELAY_MS_MAX: u64 = 10_000;
     let delay_ms = interval_ms.saturating_mul(2).min(POINT_DELAY_MS_MAX);
     interval_ms.saturating_add(interval_ms / 4 + delay_ms)
@@ -46,7 +47,7 @@ pub(super) struct Schedule {
 }
 
 impl Default for Schedule {
-    /// A new leader cannot tell how long they have waited.
+    /// Treats waiting records as overdue, because a new leader cannot tell their age.
     fn default() -> Self {
         Self { waiting_since_ms: Some(i64::MIN), wait_ms: None }
     }
@@ -83,7 +84,7 @@ impl Schedule {
         self.waiting_since_ms = None;
     }
 
-    /// The time from the last look until the records that waited then are due.
+    /// The time from the last call of `due` until the records that were waiting then are due.
     pub(super) fn wait_ms(&self) -> Option<u64> {
         self.wait_ms
     }
@@ -95,11 +96,11 @@ pub(super) struct Expiry {
     pub(super) log_start: Offset,
     pub(super) limit: Retention,
     pub(super) pauses: PartitionPauses,
-    /// Dead letters, or records that a copy's source still has, must stay from here on.
+    /// Retention keeps records from this offset on: dead letters, or what a mirror's source has.
     pub(super) held_from: Offset,
-    /// `None` while this node's clock disagrees with the others.
+    /// The time, or `None` while this node's clock disagrees with the others.
     pub(super) now: Option<TimestampMs>,
-    /// Local bytes that are not uploaded. The others count once, as remote.
+    /// The local bytes that are not uploaded. Uploaded bytes count only once, as remote.
     pub(super) pending_bytes: u64,
 }
 
@@ -119,7 +120,7 @@ impl Expiry {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Grace {
     pub(super) ms: u64,
-    /// `None` while this node's clock disagrees with the others.
+    /// The time, or `None` while this node's clock disagrees with the others.
     now: Option<TimestampMs>,
 }
 

@@ -31,7 +31,7 @@ pub trait Quorum: std::fmt::Debug + Send + Sync {
         rng::id_bytes()
     }
 
-    /// With one, tiering starts no threads.
+    /// The bucket of a simulation. If there is one, tiering starts no threads of its own.
     fn simulated_bucket(&self) -> Option<Bucket> {
         None
     }

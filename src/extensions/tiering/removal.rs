@@ -1,5 +1,5 @@
 //! A leader's part in putting records into the bucket before they are deleted. The messages travel
-//! between nodes, so the order of their fields and variants is a format.
+//! between nodes, so the order of their fields and variants must not change.
 
 use super::{Error, Tiering};
 use purlin_base::types::Offset;
@@ -8,11 +8,11 @@ use purlin_metadata::Image;
 use purlin_metadata::state::receipts::Obstacle;
 use serde::{Deserialize, Serialize};
 
-/// How far the records of a [`Removal`] are.
+/// The progress of uploading the records of a [`Removal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Saving {
     Done,
-    /// No tier takes the rest, so a restore point has to reach this offset.
+    /// Tiering will not upload the remaining records, so a restore point has to reach this offset.
     NeedsPoint(Offset),
     Blocked(Obstacle),
 }
@@ -23,7 +23,8 @@ impl Tiering {
         self.keeps_receipts(image) && self.settings(image).grace_ms > 0
     }
 
-    /// Even without a grace period, since that can be raised before the objects are gone.
+    /// Whether deleted topics get receipts. They do even without a grace period, since that can be
+    /// raised before the objects are gone.
     pub fn keeps_receipts(&self, image: &Image) -> bool {
         self.settings(image).url.is_some()
     }
@@ -42,7 +43,7 @@ impl Tiering {
         let epoch = topic.partition(index)?.leader_epoch;
         let config = image.tier_config(topic, self.host.node, &self.host.statics());
         let is_fenced = matches!(self.store(), Err(Error::Fenced(_)));
-        // Nothing can be uploaded then, and the user may yet keep the topic.
+        // Writes stay open if nothing can be uploaded, since the user may yet keep the topic.
         let closed_ms = if is_fenced || config.is_some_and(|config| config.copy_disabled) {
             0
         } else {
@@ -53,7 +54,7 @@ impl Tiering {
         let offsets = partition.led_offsets(epoch).ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
         let is_gone = end <= offsets.log_start;
-        // A partition that lives on can write its head later.
+        // A partition that only loses records can write its head later.
         if end == Offset::ZERO || (upto.is_some() && (is_gone || is_committed)) {
             return Some(Saving::Done);
         }
@@ -63,7 +64,8 @@ impl Tiering {
         if offsets.high_watermark < end {
             return Some(Saving::Blocked(Obstacle::Upload));
         }
-        // An emptied log may have lost records unsaved. Only its end in a point tells a restore so.
+        // An emptied log may have lost records that were never saved. A restore can tell that only
+        // if a point has the log's end.
         let Some(config) = config.filter(|_| !is_gone) else {
             return Some(Saving::NeedsPoint(end));
         };
@@ -76,7 +78,7 @@ impl Tiering {
         } else if stable == end {
             Saving::Done
         } else if config.copy_lag.is_some() {
-            // Restore points copy nothing of such a topic.
+            // Restore points copy nothing of a topic with a copy lag.
             Saving::Blocked(Obstacle::OpenTransaction)
         } else {
             Saving::NeedsPoint(end)

@@ -13,9 +13,10 @@ use purlin_remote::{Entry, Manifest};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A snapshot is replaced after so many additions.
+/// A snapshot is replaced after it has been extended this many times.
 const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
-/// And at this age, if it holds more than its log, so that deleted values leave the bucket.
+/// A snapshot that holds more than its log is replaced at this age, so that deleted values leave
+/// the bucket.
 const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 
 #[derive(Clone, Copy)]
@@ -25,8 +26,8 @@ pub(super) struct Taken {
     pub(super) has_gaps: bool,
 }
 
-/// A snapshot of the offsets that are still local; `None` if there are none. With `checks`, it
-/// first looks for the objects of `previous`.
+/// Takes a snapshot of the offsets that are still local, or returns `None` if there are none. With
+/// `checks`, it first verifies that the objects of `previous` exist.
 pub(super) async fn take(
     target: &Target<'_>,
     offsets: Range<Offset>,
@@ -76,7 +77,8 @@ pub(super) fn has_lost(
         && (epoch != pointer.last_epoch || end.min(offsets.end) < pointer.end))
 }
 
-/// Whether the log has the same history, and every tombstone and marker since.
+/// Whether `previous` can be extended: the log has the same history, and still has every tombstone
+/// and marker that follows the snapshot.
 fn continues(
     target: &Target<'_>,
     previous: &Snapshot,
@@ -93,6 +95,7 @@ fn continues(
             .is_some_and(|horizon| horizon.offset <= pointer.end))
 }
 
+/// Whether `previous` should be replaced because it is too fragmented, too large or too old.
 fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
     let pointer = &previous.pointer;
     let age_ms = target.tiering.host.clock.now().since(previous.begun).0;

@@ -22,11 +22,11 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Time between two looks of a fenced node at the bucket.
+/// The time between two attempts of a fenced node to regain the bucket.
 const FENCED_RETRY_MS: u64 = 60_000;
 
-/// Signing and checking an object takes too long for the threads that serve clients. These start
-/// only in a cluster that tiers.
+/// The runtime for requests to the bucket, since signing and checking an object takes too long for
+/// the threads that serve clients. It starts only in a cluster that uses tiering.
 #[derive(Default)]
 struct Threads(Option<Runtime>);
 
@@ -114,12 +114,13 @@ impl Tiering {
             }
             let applied = image.applied_count();
             drop(image);
-            // Passes over all topics take a small share of the time.
+            // The pause grows with the work, so that passes over all topics take little CPU.
             sleep(Duration::from_millis(LOOK_MS / 5).max(begun.elapsed() * 20)).await;
             self.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
         }
     }
 
+    /// Brings the connection and the partitions' tasks in line with `image`.
     fn follow(
         self: &Arc<Self>,
         image: &Image,
@@ -242,7 +243,7 @@ impl Tiering {
                     self.stay_fenced(store, &before, held == Some(prefix)).await;
                     pause_ms = LOOK_MS / 5;
                 }
-                // A missing quorum has its own finding.
+                // Health reports a missing quorum separately.
                 Err(Error::Metadata(_) | Error::Superseded) => {}
                 // The controller may be about to write the marker.
                 Err(Error::Refused(_)) if pause_ms < BACKOFF_MS_MAX => {}
@@ -253,7 +254,8 @@ impl Tiering {
         }
     }
 
-    /// Keeps a dispute in the bucket, until it is time to compare that with the metadata again.
+    /// Keeps a dispute in the bucket, until it is time to compare the bucket with the metadata
+    /// again.
     async fn stay_fenced(&self, store: &Store, before: &Image, is_ousted: bool) {
         let ends = Instant::now() + Duration::from_millis(FENCED_RETRY_MS);
         let is_over = || {
@@ -283,7 +285,7 @@ impl Tiering {
     async fn find_marker(&self, store: &Store) -> Result<(), Error> {
         let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
-        // An idle cluster writes nothing, but its old objects must be closed too.
+        // This restricts access to old objects too, even if the cluster is idle and writes nothing.
         store.bucket().close_to_others(&cluster.to_string()).await;
         if store.get(&name).await?.is_some() {
             return Ok(());

@@ -1,7 +1,8 @@
 //! Compares one partition's objects with its manifests: deletes what none needs, and finds losses.
 //!
-//! The *horizon* is the oldest retired head within the grace period, or else the current one. An
-//! object of its generation or before that it does not list is an orphan, or was dropped before.
+//! The *horizon* is the oldest retired head within the grace period, or else the current one. A
+//! head is *retired* when a commit drops records that it covers. An object of the horizon's
+//! generation or an earlier one is garbage unless the horizon or the current manifest lists it.
 
 use super::Error;
 use super::change::Target;
@@ -16,17 +17,18 @@ use purlin_remote::{Entry, Inventory, Objects};
 use std::collections::BTreeSet;
 
 pub(super) struct Swept {
-    /// Orphans wait for the next generation.
+    /// Whether there are objects of the next generation, which can be swept only after a commit.
     pub(super) owes_commit: bool,
-    /// Deleted records wait for the end of their grace period.
+    /// Whether deleted records are waiting for the end of their grace period.
     pub(super) has_retired: bool,
-    /// Garbage stays, because another copy of the cluster may need it.
+    /// Whether garbage was kept because another copy of the cluster may need it.
     pub(super) is_held: bool,
     pub(super) has_head: bool,
     pub(super) lost: Vec<Entry>,
 }
 
-/// The current head must be written. A loss error means that the current index is lost.
+/// Sweeps one partition, whose current head must already be written. A loss error means that the
+/// current index is lost.
 pub(super) async fn sweep(
     target: &Target<'_>,
     grace: Grace,
@@ -54,7 +56,7 @@ pub(super) async fn sweep(
         None => Some((generation, ids(&current))),
     };
     let mut is_held = false;
-    // Without the horizon's index nothing shows what may go, until that head expires too.
+    // If the horizon's index is lost, nothing is deleted until that head expires too.
     if let Some((horizon, mut live)) = horizon {
         live.extend(ids(&current));
         let mut garbage = Vec::from_iter(listed.keys().cloned());
@@ -104,7 +106,7 @@ fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
     live.map(|entry| entry.object).collect_tree()
 }
 
-/// With the head's generation. `None` if its index is lost.
+/// Returns the generation and the objects of a retired head, or `None` if its index is lost.
 pub(super) async fn inventory_of(
     objects: Objects<'_>,
     head: &Retired,
@@ -133,8 +135,8 @@ pub(super) async fn remove_old_heads(
         return Ok(());
     }
     target.permit().await?;
-    // Turning tiering off needs no bucket, so its last head is retired only now. Even without a
-    // grace period: nothing else lists the attached objects.
+    // Turning tiering off needs no bucket, so its last head is retired only now. That happens even
+    // without a grace period, because nothing else lists the attached objects.
     if bounds.pointer().is_none()
         && let Some(last) = heads::newest(store, home, *index).await?
     {

@@ -39,7 +39,7 @@ impl Tiering {
         }
         let object = ObjectId {
             generation: bounds.generation() + 1,
-            // A rebuild then ignores the leader's own uploads for this generation.
+            // With a later epoch, a rebuild ignores the leader's own uploads of this generation.
             leader_epoch: decided.leader_epoch.next(),
             nonce: self.random(),
         };

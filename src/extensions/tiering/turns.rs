@@ -1,4 +1,5 @@
-//! Lets topics take turns at what uploads share, so that a small one never waits for a backlog.
+//! Lets topics take turns for the resources that uploads share, so that a small topic never waits
+//! for another's whole backlog.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::TopicId;
@@ -10,7 +11,7 @@ type Gate = Arc<tokio::sync::Mutex<()>>;
 /// Admits one waiter of each topic to a first-come, first-served queue.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    /// Only the topics that have a waiter.
+    /// A gate for each topic that has a waiter.
     gates: Mutex<BTreeMap<TopicId, Gate>>,
 }
 

@@ -16,16 +16,18 @@ use purlin_storage::Queueing;
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 
-/// Under an upload quota, an object holds about so many seconds of it, because other topics wait for it.
+/// Under an upload quota, an object holds about this many seconds' worth of the quota, because
+/// other topics wait while it is admitted.
 const OBJECT_QUOTA_SECONDS: u64 = 4;
-/// Blocks in one object. It matters only with tiny segments.
+/// The most blocks in one object. This limit is reached only with tiny segments.
 const OBJECT_BLOCKS_MAX: usize = 64;
-/// Objects that one partition uploads at once.
+/// The most objects that one partition uploads at once.
 const PARTITION_UPLOADS_MAX: usize = 4;
-/// Objects that one manifest adds.
+/// The most objects that one new manifest adds.
 const ROUND_OBJECTS_MAX: usize = 32;
 
-/// Each queues for a few seconds for the memory of a large batch. A later round tries again.
+/// The attempts to get memory for a large batch, each of which waits a few seconds. After the last,
+/// the round fails and a later one tries again.
 const MEMORY_ATTEMPTS_MAX: usize = 20;
 
 #[derive(Default)]
@@ -98,7 +100,7 @@ impl Packer {
 }
 
 impl<'a> Target<'a> {
-    /// The next object with the memory that it takes, and what is left after it.
+    /// Reads the next object. Returns it with its memory permit, and the rest of the plan.
     async fn pack(
         &self,
         id: ObjectId,
@@ -110,7 +112,7 @@ impl<'a> Target<'a> {
         let quota = self.tiering.settings(&self.tiering.metadata.image()).copy_rate_max;
         let object_bytes =
             quota.saturating_mul(OBJECT_QUOTA_SECONDS).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES);
-        // Whole blocks must fill it, or it would exceed what the quota has admitted.
+        // The object size is a multiple of the block size, or it could exceed the admitted quota.
         plan.block_bytes = plan.block_bytes.min(object_bytes);
         let object_bytes = object_bytes - object_bytes % plan.block_bytes;
         let bytes = plan.bytes.min(object_bytes).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);

@@ -10,13 +10,14 @@ use purlin_remote::{Entry, Home, Objects};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Blocks that a verification downloads at once.
+/// The most blocks that a verification downloads at once.
 const VERIFIED_BLOCKS_MAX: usize = 4;
 
-/// Is told of each download's size, and returns how long to pause; `None` stops.
+/// A callback that gets each download's size, and returns how long to pause, or `None` to stop.
 type Pacer<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
 
-/// The result with its cause; `None` if the partition has no objects.
+/// Verifies a partition's objects. Returns the status and the cause of any problem, or `None` if
+/// the partition has no objects.
 pub async fn verify(
     tiering: &Tiering,
     (topic, index): (TopicId, PartitionIndex),
