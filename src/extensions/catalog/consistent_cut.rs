@@ -1,7 +1,7 @@
 //! Reads the offsets of all groups and partitions as of one moment between commits (decision 082).
 //!
 //! The order is the guarantee: a group commits an offset after it has written the output for it, so
-//! ends that are read later include that output.
+//! the log end offsets that are read later include that output.
 
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};
@@ -23,10 +23,10 @@ type ByLeader = BTreeMap<NodeId, Vec<Led>>;
 
 pub(super) type OffsetPoll = BTreeMap<Led, (NodeId, PolledOffsets)>;
 
-/// By shard of `__transaction_state`.
+/// The end offset of each shard (partition) of `__transaction_state`.
 type Ends = BTreeMap<i32, Offset>;
 
-/// The offsets of one moment.
+/// The group offsets and partition offsets of one consistent cut.
 #[derive(Default)]
 pub(super) struct Reading {
     pub(super) groups: Positions,
@@ -41,9 +41,10 @@ pub(super) struct Leaders {
     partitions: ByLeader,
     transactions: ByLeader,
     groups: ByLeader,
-    /// Its topics are left out.
+    /// The lagging topics, which the cut leaves out.
     lag: Lag,
-    /// These are left out as if they were not saved, because no point has had them yet.
+    /// Slow topics that no point has included yet. The cut treats them as topics that are not
+    /// saved.
     unsaved: BTreeSet<TopicId>,
 }
 
@@ -103,7 +104,8 @@ impl Leaders {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
-    /// Waits for all responses, as [`notify`] does.
+    /// Pauses transaction commits, and returns the shards' ends. It waits for all responses, as
+    /// [`notify`] does.
     async fn pause(&self, service: &Arc<CatalogService>, point: u64) -> Result<Ends, Failure> {
         let calls = self.transactions.iter().map(|(node, led)| {
             call(service, *node, move |reply| {
@@ -117,7 +119,7 @@ impl Leaders {
         Ok(shards.zip(ends.into_iter().flatten()).collect_tree())
     }
 
-    /// The transactions that committed between two cuts.
+    /// Returns the topics and groups that transactions committed to together between two cuts.
     pub(super) async fn ties(
         &self,
         service: &Arc<CatalogService>,
@@ -139,6 +141,8 @@ impl Leaders {
         Ok(found.into_iter().flatten().collect_tree())
     }
 
+    /// Reads the group offsets and then the partition offsets, while transaction commits are
+    /// paused.
     pub(super) async fn cut(
         &self,
         service: &Arc<CatalogService>,
@@ -162,7 +166,7 @@ impl Leaders {
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
-    /// Fails unless those who responded were the leaders throughout.
+    /// Fails unless the nodes that responded are still the leaders, in the same epochs.
     pub(super) async fn confirm(&self, service: &CatalogService) -> Result<(), String> {
         let image = super::current_image(service).await?;
         (Self::of(&image, self.lag.clone(), self.unsaved.clone())? == *self)
@@ -170,13 +174,13 @@ impl Leaders {
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }
 
-    /// Lets the leaders compact again. Those that do not hear it give up by themselves.
+    /// Lets the leaders compact again. A leader that misses the call times the point out itself.
     pub(super) async fn abandon(&self, service: &Arc<CatalogService>, point: u64) {
         let _ = notify(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 
-/// Waits for all responses, so that a later call cannot overtake this one.
+/// Sends a call to each node, and waits for all responses, so that no later call overtakes it.
 async fn notify(
     service: &Arc<CatalogService>,
     nodes: &ByLeader,

@@ -1,4 +1,4 @@
-//! The part of the catalog that the metadata has.
+//! Builds the part of the catalog that comes from the cluster's metadata.
 
 use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
@@ -17,10 +17,11 @@ use purlin_settings::broker::KEPT_SETTINGS;
 use purlin_settings::topic::CLEANUP_POLICY;
 use std::collections::BTreeMap;
 
-/// A copy that lags by less is left unmarked, so that its progress does not change the catalog.
+/// A mirrored topic that lags by less than this is not marked as lagging, so that its progress does
+/// not change the catalog.
 const COPY_LAG_MS_MAX: i64 = 600_000;
 
-/// Topics, configs, users, memberships, ACLs and quotas.
+/// Returns a catalog with the topics, configs, users, memberships, ACLs and quotas of `image`.
 pub(super) fn describe(
     image: &Image,
     node: NodeId,
@@ -33,13 +34,13 @@ pub(super) fn describe(
             Kind::Rights => catalog.set_access(image.state().access()),
             Kind::Settings => add_settings(&mut catalog, image, node, statics),
             Kind::Topics => catalog.topics = topics(image, node, statics, now),
-            // With the rights.
+            // `set_access` copies these together with the rights.
             Kind::Memberships | Kind::Quotas => {}
-            // The writer asks their coordinators.
+            // The writer reads these from their coordinators.
             Kind::Schemas | Kind::Groups | Kind::Queues => {}
         }
     }
-    // In a topic that lives on, the offsets show what is missing.
+    // Only deleted topics need a receipt. In the others, the offsets show what is missing.
     let gone = image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
     for (id, receipt) in gone {
         let row = CatalogReceipt {

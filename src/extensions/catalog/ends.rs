@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The rest after a point that a deletion has caused. Each pauses commits and uploads every partition.
+/// The pause after a point that a deletion has caused, since every point pauses commits and uploads
+/// every partition.
 const REST: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
@@ -19,7 +20,8 @@ pub(super) type Wanted = Vec<(TopicId, PartitionIndex, Offset)>;
 #[derive(Debug, Default)]
 pub(super) struct StoredPoint {
     point: Mutex<Option<Point>>,
-    /// Held while a deletion has a point taken, so that concurrent ones share the next.
+    /// The earliest time for the next point that a deletion causes. The lock is held while that is
+    /// taken, so that concurrent deletions share a point.
     rests_until: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -31,7 +33,7 @@ impl StoredPoint {
         }
     }
 
-    /// The next term as keeper may be under another prefix.
+    /// Forgets the point, because this node's next term as keeper may be under another prefix.
     pub(super) fn clear(&self) {
         *self.point.lock() = None;
     }

@@ -4,7 +4,7 @@
 pub(super) enum Failure {
     #[error("a transaction does not complete its commit")]
     StuckCommit,
-    /// Released calls report their causes only as text.
+    /// Any other cause. It is text because the released RPCs carry nothing else.
     #[error("{0}")]
     Other(String),
 }

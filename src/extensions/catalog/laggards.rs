@@ -1,5 +1,6 @@
-//! Decides which topics a restore point goes on without: those with a leaderless partition, and those
-//! whose uploads or snapshots keep failing. A topic that is not saved counts once a commit is stuck.
+//! Decides which topics a restore point leaves out: those with a leaderless partition, and those
+//! whose uploads or snapshots keep failing. Once a transaction's commit is stuck, leaderless topics
+//! that do not use the bucket count too.
 
 use super::consistent_cut::saved_topics;
 use super::failure::Failure;
@@ -12,18 +13,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long points fail before they go on without the topic at fault. A failover is shorter.
+/// How long points fail before they leave out the topic at fault. A failover takes less time.
 const FAILING: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(super) struct Laggards {
     /// Since when no point has saved every topic, although one was tried.
     failing_since: Option<Instant>,
-    /// Causes by topic name.
+    /// The cause of each failing topic's failure, by topic name.
     failed: BTreeMap<String, String>,
-    /// When a point first went on without those.
+    /// When a point first left out the topics in `failed`.
     passed: Option<Instant>,
-    /// A commit may wait for the leader of any topic.
+    /// Whether a commit was stuck. It may be waiting for the leader of any topic, saved or not.
     has_stuck_commit: bool,
 }
 
@@ -38,7 +39,7 @@ impl Laggards {
         }
     }
 
-    /// `point` is current.
+    /// Notes that `point` is up to date. If it includes every topic, all failures are forgotten.
     pub(super) fn note_success(&mut self, point: &Point) {
         if point.lag.is_none() {
             *self = Self::default();
@@ -47,7 +48,7 @@ impl Laggards {
         }
     }
 
-    /// Gives the failed topics another attempt, once they have been left out for this long.
+    /// Gives the failed topics another attempt, once they have been left out for `pause`.
     pub(super) fn retry_after(&mut self, pause: Duration) {
         if self.passed.take_if(|passed| passed.elapsed() >= pause).is_some() {
             self.failed.clear();

@@ -85,13 +85,13 @@ impl Deref for CatalogService {
 /// What the catalog's task shares with the rest of the node.
 #[derive(Debug, Default)]
 pub struct Shared {
-    /// The next update reads the stored catalog first.
+    /// Whether the next update has to check the stored catalog.
     is_unverified: AtomicBool,
     stored: ends::StoredPoint,
     pub updates: Backlog,
     pub points: Backlog,
     pub removals: Backlog,
-    /// How to load what only an earlier snapshot has.
+    /// Instructions for loading the records that only an earlier snapshot still has.
     pub last_copies: Backlog,
     /// Why this node alone cannot use the bucket.
     pub reach: Backlog,
@@ -108,7 +108,7 @@ impl Shared {
     }
 }
 
-/// Since when no attempt has succeeded, and why.
+/// An ongoing problem: since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
 pub struct Backlog {
     since: Mutex<Option<(Instant, String)>>,
@@ -134,7 +134,7 @@ impl Backlog {
     }
 }
 
-/// The settings, while this node has to write the catalog.
+/// Returns the tier settings if this node has to write the catalog, and `None` otherwise.
 fn duty(service: &CatalogService) -> Option<TierSettings> {
     let image = service.metadata.image();
     let node = service.node;
@@ -161,7 +161,7 @@ pub async fn flush(service: &Arc<CatalogService>) {
 async fn forward_verification(service: &Arc<CatalogService>) {
     let image = service.metadata.image();
     if let Some(keeper) = image.bucket_keeper().filter(|_| service.tiering.bucket().is_some()) {
-        // Otherwise its next sweep does.
+        // If the call fails, the keeper's next periodic check covers it.
         let _ = peers::call(service, keeper, Call::Verify).await;
     }
 }
@@ -173,8 +173,8 @@ async fn relay_requests(service: &Arc<CatalogService>) {
     }
 }
 
-/// Returns whether the point is current. The keeper may be changing, because another node
-/// has just stopped.
+/// Asks the keeper for a restore point, and returns whether one was taken. It retries, because the
+/// keeper changes when a node has just stopped.
 async fn request_point(service: &Arc<CatalogService>) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
@@ -211,6 +211,7 @@ pub async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
     }
 }
 
+/// Runs the catalog's updates whenever this node is the keeper.
 async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
     loop {
         tokio::select! {
@@ -226,7 +227,8 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
         let own = Arc::clone(&service);
         let mut stop = stop.clone();
         let runtime = Handle::current();
-        // A runtime that is abandoned drops this task before its timers, which would panic.
+        // A runtime that shuts down drops this task, and so this sender, before its timers. That
+        // stops the blocking thread, which would panic on using them.
         let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
         // Comparing, encoding and signing a large catalog would stall a worker.
         let serving = move || {
@@ -249,6 +251,7 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
     }
 }
 
+/// Waits until this node is no longer the keeper, or the bucket's URL or prefix changes.
 async fn relieved(service: &CatalogService, settings: &TierSettings) {
     let prefix = || service.metadata.image().bucket_prefix();
     let before = prefix();
@@ -265,7 +268,7 @@ async fn serve(service: &Arc<CatalogService>) {
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
     while let Some(settings) = duty(service) {
-        // A request needs a cut that is made after it.
+        // A point that is already under way cannot serve a newer request.
         if !is_taking_point(&writer) {
             ticket = *requested.borrow();
         }

@@ -1,9 +1,9 @@
-//! Bounds of backup and restore.
+//! Time limits for the updates of the catalog.
 
 /// Time between two updates of the catalog, unless the upload interval is shorter.
 pub(crate) const CATALOG_LOOK_MS: u64 = 5_000;
 
-/// The longest such pause.
+/// The longest pause between two updates, or between two attempts at a restore point.
 pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
 
 /// Time without a complete update after which the catalog counts as stale.

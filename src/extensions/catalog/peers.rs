@@ -29,7 +29,7 @@ pub(super) enum Call {
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
     ResumeCommits(u64, Reply),
     PollOffsets(Option<u64>, Vec<Led>, Reply<Vec<PolledOffsets>>),
-    /// No node sends this either.
+    /// No node sends this. It keeps the indexes of the later calls.
     Save(u64, Vec<Order>, Reply<Option<Vec<Saved>>>),
     Abandon(u64, Reply),
     /// Asks the keeper for a restore point now.
@@ -37,7 +37,8 @@ pub(super) enum Call {
     Probe(Reply),
     /// Asks the keeper to check the stored catalog.
     Verify(Reply),
-    /// With the milliseconds for which to refuse writes.
+    /// Has a leader upload records before their deletion. The number says for how many milliseconds
+    /// the partitions of a topic that is being deleted refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
     /// Pauses commits, without waiting for those to these lagging topics. Returns the shards' ends, or
@@ -46,7 +47,7 @@ pub(super) enum Call {
     Ties(Led, Range<Offset>, Reply<ties::Page>),
     /// Has a leader upload its part of a point. Returns `None` while that goes on.
     Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
-    /// The topics whose uploads for a point run.
+    /// Asks a leader which topics are still uploading for a point.
     Uploading(u64, Reply<Vec<TopicId>>),
     /// Lets the uploads of these topics outlast their points, and returns the outcome of those that ended.
     Follow(Vec<(u64, TopicId)>, Reply<Vec<Option<Outcome>>>),

@@ -23,13 +23,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Restore points hold back commits for at most one part in so many of the time, beyond this.
+/// A pause of commits that exceeds `COMMIT_PAUSE_FREE_MS` must be followed by this many times the
+/// excess without a pause.
 const COMMIT_PAUSE_FACTOR: u32 = 20;
 const COMMIT_PAUSE_FREE_MS: u64 = 100;
-/// Cuts in a row that are given up because a group's next records were deleted before their upload.
+/// The most cuts in a row that are abandoned because a group's next records were deleted before
+/// their upload.
 const OVERTAKEN_CUTS_MAX: u32 = 2;
 
-/// A rest repays this fraction of what commits are owed, so one slow cut does not stop the points.
+/// The time owed to commits is divided by this for one rest, so that one slow cut does not stop the
+/// points for long.
 const INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
@@ -37,43 +40,44 @@ const INSTALMENTS: u32 = 4;
 pub(super) struct Look<'a> {
     pub(super) image: &'a Image,
     pub(super) has_all_groups: bool,
-    /// A node is stopping, or an undo waits.
+    /// Whether a point was explicitly requested, by a stopping node or a deletion for example.
     pub(super) is_requested: bool,
 }
 
-/// A cut whose records are on their way.
+/// A cut whose records are still being uploaded.
 struct Pending {
     point: Point,
     leaders: Leaders,
     orders: Orders,
     begun: Instant,
-    /// Whether the last point is known to be of this history.
+    /// Whether the last point is known to come from this copy of the cluster.
     continues: bool,
     /// Whether the next point could leave topics out.
     allows_lag: bool,
 }
 
+/// The keeper's state for taking one restore point after another.
 #[derive(Default)]
 pub(super) struct Taker {
     pending: Option<Pending>,
-    /// Commits and the cleaner get their turn between two attempts.
+    /// The earliest time of the next attempt, so that commits and the cleaner can run in between.
     rests_until: Option<Instant>,
-    /// When commits will have had their share of the time for all pauses so far.
+    /// When commits will have run long enough to make up for all pauses so far.
     repaid: Option<Instant>,
     /// Why the last attempt failed.
     failure: Option<Failure>,
     overtaken: u32,
-    /// A point was begun, and none has been completed since.
+    /// Whether a point was begun, and none has been completed since.
     is_owed: bool,
     /// When a point was last taken before its time, because it needed no upload.
     early: Option<Instant>,
     laggards: Laggards,
     slow: SlowTopics,
-    /// Names the slow topics that the points go on without.
+    /// A message that names the slow topics that the points leave out.
     backlog: Option<String>,
     /// The id of the last point that is known to be in the bucket.
     stored: u64,
-    /// What the next point has to leave out.
+    /// The topics that the latest point leaves out, and why.
     lag: Option<Lag>,
 }
 
@@ -86,6 +90,8 @@ fn new_id(last: Option<&Point>, stored: u64) -> u64 {
     (link << 32) | (random >> 32)
 }
 
+/// Whether `point` is the committed point or the stored one that it continues. Otherwise another
+/// copy of the cluster may have taken it.
 fn is_of_history(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
@@ -100,7 +106,8 @@ struct Basis<'a> {
     service: &'a Arc<CatalogService>,
     image: &'a Image,
     leaders: Leaders,
-    /// Unless it may be of another history, whose snapshots have other records at the same offsets.
+    /// The last point. It is `None` if it may come from another copy of the cluster, whose
+    /// snapshots have other records at the same offsets.
     last: Option<Point>,
     lag: Option<Lag>,
     slow: &'a SlowTopics,
@@ -248,7 +255,7 @@ impl Taker {
         }
     }
 
-    /// Returns whether the point is to be given up, for one without the topics that still upload.
+    /// Returns whether to abandon the point in favour of one without the topics that still upload.
     async fn set_slow_topics_aside(
         &mut self,
         service: &Arc<CatalogService>,
@@ -267,7 +274,7 @@ impl Taker {
         if !self.slow.set_aside(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
         }
-        // The leaders must hear of it before the point is abandoned.
+        // The leaders must learn to keep these uploads before the point is abandoned.
         self.follow_slow_topics(service).await;
         true
     }
@@ -300,6 +307,7 @@ impl Taker {
         self.rests_until = self.rests_until.max(Some(until));
     }
 
+    /// Delays the next attempt in proportion to how long this one paused commits.
     fn rest_after_pause(&mut self, pause: Duration) {
         let now = Instant::now();
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
@@ -367,7 +375,8 @@ impl Taker {
                 || is_late
                 || now.is_urgent(last, catalog)
                 || (is_free && !now.has_same_topics(last));
-            // Without this limit, a group that reads old records would cause a point at every look.
+            // Without this limit, a group that reads old records would cause a point at every
+            // update.
             let is_early = is_free && self.early.is_none_or(|early| early.elapsed() >= interval);
             if !wants_check && (now.repeats(last) || !(is_due || is_early)) {
                 self.laggards.note_success(&now);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Time between two probes of a bucket that fails, and after one that found no fault of this node.
+/// The time between two probes of a failing bucket. `PROBE_REST_MS` follows one that succeeded.
 const PROBE_MS: u64 = 3_000;
 const PROBE_REST_MS: u64 = 30_000;
 /// Probes in a row that have to fail, or to succeed, before leaders move.
@@ -51,7 +51,7 @@ pub(super) async fn watch(service: &Arc<CatalogService>) {
     }
 }
 
-/// Whether a request has failed since the last look, which saw so many `errors`.
+/// Whether the bucket seems to fail. `errors` has the error count of the last call, and is updated.
 fn has_trouble(service: &CatalogService, errors: &mut u64) -> bool {
     let status = service.tiering.status();
     status.counts.errors > std::mem::replace(errors, status.counts.errors)

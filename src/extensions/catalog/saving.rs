@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// The pause between two rounds doubles up to the longer one.
+/// The pause between two rounds starts at this value, and doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -48,7 +48,7 @@ impl Saver for CatalogService {
                 ends: SavedEnds::new(),
             };
             if timeout_at(deadline, job.run()).await.is_err() {
-                // Tiers may have finished while the keeper took its time.
+                // Uploads may have finished during the wait for the keeper.
                 let _ = timeout(PAUSE_MAX, job.query_leaders()).await;
             }
             job.receipts(&deleted)
@@ -141,7 +141,7 @@ impl Job {
         })
     }
 
-    /// For the `deleted` topics, and for all whose records were not saved.
+    /// Returns receipts for the `deleted` topics, and for all topics whose records were not saved.
     fn receipts(&self, deleted: &BTreeSet<TopicId>) -> Receipts {
         let image = self.service.metadata.image();
         let at = self.service.clock.now();
@@ -164,8 +164,8 @@ impl Job {
     }
 }
 
-/// Has a point taken unless the stored one reaches these offsets. Empty if the keeper cannot tell,
-/// which has findings of its own.
+/// Returns where these partitions end in the stored point, after a new point if it fell short. The
+/// result is empty if the keeper cannot tell, which health reports separately.
 async fn ends_in_point(
     service: &Arc<CatalogService>,
     wanted: Vec<(TopicId, PartitionIndex, Offset)>,

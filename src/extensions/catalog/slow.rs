@@ -1,5 +1,5 @@
-//! Decides which topics upload for too long to be waited for, and keeps what they upload until a later
-//! point includes them. Pure.
+//! Decides which topics upload for too long to be waited for, and keeps what they upload until a
+//! later point includes them. It does no I/O.
 //!
 //! Invariant: no upload is wasted. A topic that is set aside finishes its uploads, and the next point
 //! that has the topic continues from them.
@@ -14,8 +14,9 @@ use tokio::time::Instant;
 /// How long a point waits for a topic, beyond the upload interval.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// A topic whose last uploads took at most this many waits gets twice their time for the next. One that
-/// is always a little slow therefore gets into points, and a long backlog costs the others no more.
+/// A topic whose last uploads took at most this many usual waits gets twice that duration for the
+/// next. A topic that is always a little slow thus gets into points, while a long backlog does not
+/// lengthen the wait.
 const WAITS_MAX: u32 = 4;
 
 pub(super) type Orders = BTreeMap<NodeId, Vec<Order>>;
@@ -29,9 +30,9 @@ struct Job {
 
 #[derive(Default)]
 pub(super) struct SlowTopics {
-    /// What still runs.
+    /// The uploads that were set aside and are still running.
     jobs: BTreeMap<(NodeId, TopicId), Job>,
-    /// What has ended, but is in no point yet.
+    /// The uploads that have finished, but are in no point yet.
     uploaded: BTreeMap<(TopicId, PartitionIndex), Copied>,
     /// How long each topic's last job took, until a point has the topic.
     durations: BTreeMap<TopicId, Duration>,
@@ -88,7 +89,8 @@ impl SlowTopics {
         self.jobs.keys().map(|(_, topic)| *topic)
     }
 
-    /// After a failure, the next point orders the uploads again, and reports it if it recurs.
+    /// Records the end of a job. A failure is dropped: the next point orders the uploads again, and
+    /// reports the failure if it recurs.
     pub(super) fn note_outcome(
         &mut self,
         node: NodeId,
@@ -130,7 +132,7 @@ impl SlowTopics {
         }
     }
 
-    /// A point with these orders is complete.
+    /// Forgets the earlier uploads that a completed point with these orders now includes.
     pub(super) fn note_point(&mut self, orders: &Orders) {
         for Order { led, .. } in orders.values().flatten() {
             self.uploaded.remove(&(led.topic, led.index));

@@ -16,25 +16,27 @@ use tokio::time::Instant;
 
 /// How long a replaced snapshot stays, unless the grace period is shorter.
 const SUPERSEDED_SNAPSHOT_MS_MAX: u64 = 3_600_000;
-/// Snapshots that one update of the catalog deletes.
+/// The most snapshots that one update of the catalog deletes.
 const SNAPSHOT_REMOVALS_MAX: usize = 128;
 
 pub(super) struct Sweeper {
     cluster: ClusterId,
     snapshots: Store,
     bucket: Bucket,
-    /// What the catalog itself names.
+    /// The ids of the snapshots and parts that the catalog itself names.
     roots: BTreeSet<ClusterId>,
     /// The snapshots of each kept point.
     kept: BTreeMap<ClusterId, Vec<ClusterId>>,
-    /// Both of those.
+    /// All ids in `roots` and `kept`, which must not be deleted.
     named: BTreeSet<ClusterId>,
-    /// Since when each is known to be unused. A restore or a copy of the bucket may still read it.
-    /// With the longest that it waits: an unknown one may be named by a lost catalog.
+    /// For each unused id, when it was found unused, and the longest wait in ms before its
+    /// deletion. A restore or a copy of the bucket may still read it. An unknown id waits for the
+    /// whole grace period, because a lost catalog may name it.
     unused: BTreeMap<ClusterId, (Instant, u64)>,
-    /// A failed point or a predecessor may have left others.
+    /// Whether a failed point or an earlier keeper may have left snapshots that only a listing
+    /// finds.
     may_have_orphans: bool,
-    /// Uploads for a later point would look like those.
+    /// Whether that listing is put off, because uploads for a later point would look like orphans.
     spares_orphans: bool,
     failed: Option<Instant>,
 }
@@ -63,7 +65,8 @@ impl Sweeper {
         self.spares_orphans = spares;
     }
 
-    /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
+    /// Deletes what is due, and otherwise sends no request. `stored` must be in the bucket, and no
+    /// point may be under way.
     pub(super) async fn sweep(
         &mut self,
         service: &CatalogService,
@@ -77,7 +80,7 @@ impl Sweeper {
                 Ok(()) => self.remove(service, point.id, grace_ms).await,
                 failed => failed,
             };
-            // The versions until the next attempt go unseen.
+            // The catalog versions until the next attempt are skipped, and may leave orphans.
             self.may_have_orphans |= removed.is_err();
             self.failed = removed.is_err().then(Instant::now);
 
@@ -142,7 +145,8 @@ impl Sweeper {
         if due.is_empty() {
             return Ok(());
         }
-        // After the listing, so that it has nothing that a successor's point needs.
+        // This check follows the listing, which therefore has no snapshot of a later keeper's
+        // point.
         let image = super::current_image(service).await?;
         if point != image.state().bucket().point() || image.bucket_keeper() != Some(service.node) {
             return Ok(());

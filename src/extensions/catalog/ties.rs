@@ -1,5 +1,6 @@
-//! Reads from the coordinators' logs which topics and groups were committed to together. The logs
-//! outlast the node whose loss makes a topic lag.
+//! Reads *ties* from the transaction coordinators' logs: the topics and group shards that one
+//! transaction committed to together. The logs are replicated, so they can be read after the loss
+//! of the node that makes a topic lag.
 
 use super::CatalogService;
 use super::peers::{Call, call};
@@ -16,11 +17,11 @@ use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes that one call reads, and calls for one shard.
+/// The bytes that one call reads. `PAGES_MAX` limits the calls for one shard.
 const PAGE_BYTES: usize = 512 * 1024;
 const PAGES_MAX: usize = 1_024;
 
-/// Distinct ties that one point considers for each node, and holds back.
+/// The most distinct ties that one point reads from each node, and the most that it holds back.
 pub(super) const TIES_MAX: usize = 100_000;
 
 /// Ties, and the offset at which the next page begins.

@@ -1,4 +1,4 @@
-//! One keeper's versions of the catalog.
+//! Writes new versions of the catalog, and removes old ones, during one node's term as keeper.
 
 use super::CatalogService;
 use super::describe::describe;
@@ -23,7 +23,8 @@ use tokio::time::Instant;
 /// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
-/// How long others stay within a grace period, for a copy of the bucket that has listed them.
+/// How long a replaced version stays, at most for the grace period. A job that copies the bucket
+/// may have listed it.
 const REPLACED_MS_MAX: u64 = 600_000;
 
 pub(super) struct Writer {
@@ -31,12 +32,14 @@ pub(super) struct Writer {
     cluster: ClusterId,
     /// The last known state.
     known: Catalog,
-    /// False at first, so that a version follows whatever a predecessor still writes.
+    /// Whether `known` is in the bucket. It starts false, so that a new version supersedes whatever
+    /// the previous keeper still writes.
     is_stored: bool,
     sequence: u64,
     /// The stored versions; `None` when only a listing can tell.
     versions: Option<BTreeSet<String>>,
-    /// Beyond the position in every earlier name. An adopted bucket can be ahead of the metadata log.
+    /// The lowest position for a version's name, above that of every stored version. It is needed
+    /// because an adopted bucket can be ahead of the metadata log.
     position_min: u64,
     taker: Taker,
     /// When the newest version was last known to exist.
@@ -52,7 +55,7 @@ impl Writer {
         service: &CatalogService,
         settings: &TierSettings,
     ) -> Result<Self, String> {
-        // With connections of its own, because they run on the runtime that opens them.
+        // The writer opens its own connections, because they run on the runtime that opens them.
         let options = ConnectOptions {
             instance_credentials: settings.instance_credentials,
             retry_timeout: Duration::from_millis(RETRY_MS),
@@ -85,7 +88,7 @@ impl Writer {
         };
         let mut taker = Taker::default();
         taker.note_stored(&known);
-        // This puts its names beyond every predecessor's.
+        // The barrier advances the log position, so new names sort after every earlier keeper's.
         super::current_image(service).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
@@ -112,7 +115,8 @@ impl Writer {
         self.taker.has_failed()
     }
 
-    /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
+    /// Stores what has changed, and fails if a part of the state could not be read or stored. Adds
+    /// its working time to `busy`.
     pub(super) async fn update(
         &mut self,
         service: &Arc<CatalogService>,
@@ -172,7 +176,7 @@ impl Writer {
         let checks = is_requested
             || is_unverified
             || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
-        // Also before a new version, which would name the same lost parts.
+        // The check also precedes a new version, which would name the same lost parts.
         let is_lost = if checks && self.is_stored { self.is_lost().await } else { Ok(false) };
         let is_due = !self.is_stored || next.difference(&self.known) >= least || is_lost?;
 
@@ -250,7 +254,7 @@ impl Writer {
         Ok(is_lost)
     }
 
-    /// Lists a deleted topic until its heads are gone.
+    /// Updates the deleted topics of `next`. Each stays listed until its heads are gone.
     async fn note_deleted(&self, next: &mut Catalog) {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
@@ -273,7 +277,7 @@ impl Writer {
         self.replaced.push_back(Instant::now());
         self.replaced
             .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_MS_MAX)));
-        // The catalog is current all the same, and the next version tries again.
+        // A failure leaves the catalog current, and the next version tries the removal again.
         match self.remove_older(versions, name).await {
             Ok(left) => self.versions = Some(left),
             Err(error) => {
