@@ -24,7 +24,7 @@ impl Address {
     /// The port that is meant when none is written.
     pub const PORT_DEFAULT: u16 = 9092;
 
-    /// Pairs the two.
+    /// Creates an address from a host and a port.
     #[must_use]
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
@@ -71,8 +71,7 @@ impl Address {
 
     /// Reads a list, separated by commas; empty parts are skipped.
     ///
-    /// # Errors
-    /// Of the first part that is no address, or when there is none at all.
+    /// # Errors Fails on the first part that is not an address, or if the list is empty.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, AddressError> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let list = parts.map(Self::parse).collect::<Result<Vec<_>, _>>()?;
@@ -83,7 +82,8 @@ impl Address {
     }
 }
 
-/// Other schemes in lower case, such as `http`, are more likely a mistake.
+/// Strips a prefix such as `PLAINTEXT://`. Other lower-case schemes, such as `http`, are kept and
+/// then refused, because they are more likely a mistake.
 fn without_listener_name(text: &str) -> &str {
     let is_name = |name: &str| {
         let is_upper = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "_-".contains(c);

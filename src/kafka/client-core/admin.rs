@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often an administrative request is sent again because the controller moved.
+/// How many times an administrative request is sent again because the controller moved.
 const CONTROLLER_ATTEMPTS_MAX: u32 = 20;
 
 /// A topic to create.
@@ -66,7 +66,7 @@ pub struct NewTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// What became of a topic that was created, or checked.
+/// The result of creating a topic, or of validating its creation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTopic {
     /// Its id; all zero when it was only checked.
@@ -145,7 +145,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Over a cluster that was reached.
+    /// Creates an admin client for a connected cluster.
     #[must_use]
     pub fn new(cluster: Arc<Cluster>) -> Self {
         Self { cluster }
@@ -155,8 +155,8 @@ impl Admin {
         i32::try_from(self.cluster.options().request_timeout_ms).unwrap_or(i32::MAX)
     }
 
-    /// Sends a request to the controller, again while that moves. A request whose outcome is
-    /// unknown is not repeated.
+    /// Sends a request to the controller, and repeats it while the controller moves. A request
+    /// whose outcome is unknown is not repeated.
     async fn to_controller<R: Request>(
         &self,
         request: &R,
@@ -521,7 +521,8 @@ impl Admin {
     }
 }
 
-/// Outlasts the opening of a new partition, and a planned change of leader.
+/// How long `known_offsets` waits for all partitions. This is longer than the opening of a new
+/// partition, or a planned change of leader.
 const ALL_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// A [`Resource`] or a group, as a request names it.
@@ -610,6 +611,7 @@ fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Err
     super::error::check(code, message, || what)
 }
 
+/// The error for a response that lacks the requested item.
 fn left_out(what: String) -> Error {
     let message = Some("the broker's response omits it");
     Error::refused(what, ErrorCode::UnknownServerError, message)

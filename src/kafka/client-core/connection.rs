@@ -42,7 +42,8 @@ const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
 /// Names the step in the errors of a login that was neither accepted nor refused.
 pub const LOGIN: &str = "the login";
 
-/// A node may have thousands of pipes, and their buffers save no system call.
+/// The buffer size for in-process pipes. It is small because a node may have thousands, and
+/// buffering them saves no system call.
 const PIPE_BUFFER_BYTES: usize = 512;
 
 /// The version of a connection's first request. Version 5 only adds the expected broker, and would
@@ -54,9 +55,9 @@ pub(crate) const FIRST_API_VERSIONS: i16 = 4;
 pub struct ConnectionOptions {
     /// What the broker shows in its logs and quotas.
     pub client_id: String,
-    /// For the TCP and TLS handshakes, the version exchange and the login together.
+    /// The timeout for the TCP and TLS handshakes, the version exchange and the login together.
     pub connect_timeout_ms: u64,
-    /// For any other request.
+    /// The timeout for any other request.
     pub request_timeout_ms: u64,
 }
 
@@ -83,9 +84,9 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
     ended: OnceLock<Error>,
-    /// Set once the versions are known.
+    /// How to log in. It is set once the API versions are known.
     login: OnceLock<login::Plan>,
-    /// How long this client has been busy with what came.
+    /// The total time spent reading from the socket, without the time waiting for data.
     taking_in_ns: AtomicU64,
 }
 
@@ -108,7 +109,7 @@ struct Outgoing {
     written: Option<Written>,
 }
 
-/// Whoever waits until a request has left, and the permit that it holds until then.
+/// The sender that reports a request as written, and the permit that the request holds until then.
 type Written = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
 /// A request that was queued; wait for it to get the response.
@@ -211,7 +212,7 @@ impl Connection {
             let frame = self.begin_at(&request, version, None)?.queued.frame().await?;
             let error_code = frame.get(4..6).map(|mut code| code.get_i16());
             let unsupported = error_code == Some(ErrorCode::UnsupportedVersion.to_i16());
-            // Whoever does not know the version answers in version 0.
+            // A broker that does not know the version responds in version 0.
             let response_version = if unsupported { 0 } else { version };
             let response: ApiVersionsResponse =
                 parse_response::<ApiVersionsRequest>(self.address(), frame, response_version)?;
@@ -235,7 +236,7 @@ impl Connection {
         }
     }
 
-    /// The writer logs in before its next write, so this gives it an empty one.
+    /// Logs in. The writer task does that before its next write, so this queues an empty write.
     async fn log_in(&self, credentials: &Credentials) -> Result<(), Error> {
         let plan = login::Plan {
             credentials: credentials.clone(),
@@ -266,7 +267,7 @@ impl Connection {
         self.0.shared.ended.get().is_some()
     }
 
-    /// How long this client has been busy taking in what the broker sent, since the connection began.
+    /// The total time that this connection has spent reading from its socket, without waiting.
     pub(crate) fn taking_in_ns(&self) -> u64 {
         self.0.shared.taking_in_ns.load(Ordering::Relaxed)
     }
@@ -417,7 +418,7 @@ impl Connection {
         self.0.shared.disconnected()
     }
 
-    /// Ends the connection, with all that wait for responses on it. Gives the error that they get.
+    /// Closes the connection and fails all its pending requests. Returns the error that they get.
     pub(crate) fn give_up(&self, cause: &str) -> Error {
         self.close(cause);
         self.disconnected()
@@ -526,7 +527,7 @@ fn tls_error(address: &Address, failure: &tls::Failure) -> Error {
     Error::Settings(format!("TLS with {address} failed: {failure}"))
 }
 
-/// The system's words without its number.
+/// Describes an I/O error, in plain words for the common ones.
 fn words(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -586,7 +587,7 @@ async fn read_responses(
     shared.end(&cause);
 }
 
-/// A socket that notes how long it takes to copy what is there.
+/// A socket that measures the time spent in reads that complete.
 struct Timed {
     socket: ReadHalf,
     shared: Arc<Shared>,
@@ -610,7 +611,7 @@ impl AsyncRead for Timed {
 
 async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
     let length = read.read_i32().await?;
-    // A TLS alert.
+    // The bytes start a TLS alert, so the peer is a TLS port.
     if length >> 16 == 0x1503 {
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -621,7 +622,7 @@ async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
             let what = format!("a frame of {length} bytes; is this a Kafka port?");
             io::Error::new(io::ErrorKind::InvalidData, what)
         })?;
-    // Grown as bytes arrive: the length alone allocates little.
+    // The buffer grows as bytes arrive, so that a false length allocates little.
     let mut frame = BytesMut::with_capacity(length.min(CLIENT_FRAME_TRUST_BYTES));
     while frame.len() < length {
         if frame.capacity() == frame.len() {
@@ -645,7 +646,7 @@ fn hand_over(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String>
         index.filter(|index| *index == 0 || is_pipe).and_then(|index| open.waiting.remove(index))
     };
     let unexpected = || format!("a response with unexpected correlation id {correlation_id}");
-    // Whoever gave up waiting does not want it any more.
+    // The send fails only if the caller has stopped waiting.
     let _ = waiting.ok_or_else(unexpected)?.response.send(frame);
     Ok(())
 }
@@ -660,7 +661,7 @@ async fn write_requests(
     let is_pipe = matches!(write, WriteHalf::Pipe(_));
     let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_WRITE_BUFFER_BYTES };
     let mut write = BufWriter::with_capacity(capacity, write);
-    // As many at most as there are permits.
+    // Each entry holds a permit, which bounds this list.
     let mut unflushed: Vec<Written> = Vec::new();
     loop {
         let outgoing = tokio::select! {
@@ -687,7 +688,7 @@ async fn write_requests(
         }
         if is_last {
             for (written, _permit) in unflushed.drain(..) {
-                // Whoever gave up waiting does not want to know.
+                // The send fails only if the caller has stopped waiting.
                 let _ = written.send(());
             }
         }

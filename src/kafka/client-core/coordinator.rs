@@ -71,7 +71,7 @@ impl Coordinator {
 
     async fn find(&self) -> Result<NodeId, Error> {
         let response = self.cluster.call_any(&find_coordinator(&self.group, self.key_type)).await?;
-        // One up to version 3, a list after it.
+        // The response has one coordinator up to version 3, and a list from version 4.
         let (code, message, node) = match response.coordinators.first() {
             Some(one) => (one.error_code, &one.error_message, one.node_id),
             None => (response.error_code, &response.error_message, response.node_id),
@@ -95,8 +95,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the request once. `code` is what the response says of the coordinator; after an error,
-    /// or when the coordinator has moved, the next call looks for it anew.
+    /// Sends the request once. `code` extracts the response's error code. After an error, or when
+    /// the coordinator has moved, the next call looks for it anew.
     pub(crate) async fn send_request<R: Request>(
         &self,
         request: &R,
@@ -121,8 +121,7 @@ impl Coordinator {
         response
     }
 
-    /// Retries until there is a response without an error that may pass, for as long as one request
-    /// may take.
+    /// Sends the request, and retries after transient errors for up to one request timeout.
     pub async fn call<R: Request>(
         &self,
         what: &str,

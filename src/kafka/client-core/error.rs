@@ -1,4 +1,4 @@
-//! What can go wrong for a client, by what its caller does next.
+//! The client's errors, distinguished by what the caller can do about them.
 
 use super::Address;
 use purlin_base::protocol::ErrorCode;
@@ -12,9 +12,9 @@ pub enum Error {
     /// No address of the list answered. Is a broker running there?
     #[error("no broker can be reached: {}", Tried(attempts, *waited_ms))]
     Unreachable {
-        /// Each address, with what came of it.
+        /// Each address that was tried, with its failure.
         attempts: Vec<Attempt>,
-        /// How long all of it took.
+        /// How long all attempts took.
         waited_ms: u64,
     },
     /// The connection ended under a call, whose outcome is unknown.
@@ -22,7 +22,7 @@ pub enum Error {
     Disconnected {
         /// The broker.
         address: Address,
-        /// What the system said.
+        /// Why the connection ended.
         cause: String,
     },
     /// The broker took longer than it was given; the outcome is unknown.
@@ -32,7 +32,7 @@ pub enum Error {
         address: Address,
         /// The request.
         what: &'static str,
-        /// How long was waited.
+        /// How long the client waited.
         waited_ms: u64,
     },
     /// The peer sent what no Kafka broker sends.
@@ -54,11 +54,11 @@ pub enum Error {
     /// The broker refused.
     #[error("{what}: {}{}", code.name(), Said(message))]
     Refused {
-        /// What was asked, and of what.
+        /// The operation and its subject.
         what: String,
         /// The broker's code.
         code: ErrorCode,
-        /// The broker's words, if it had any.
+        /// The broker's error message, if it sent one.
         message: Option<String>,
     },
     /// No such topic. `known` are the names that exist, for a suggestion.
@@ -124,17 +124,17 @@ pub enum Error {
         topic: String,
         /// The partition.
         partition: i32,
-        /// How long was waited.
+        /// How long the producer waited.
         waited_ms: u64,
-        /// What the last attempt met.
+        /// The error of the last attempt.
         last: String,
     },
     /// The consumer's timeout has passed. The caller may read on from the same position.
     #[error("nothing could be read for {:.0} s: {last}", *waited_ms as f64 / 1000.0)]
     Stalled {
-        /// For how long.
+        /// How long nothing could be read.
         waited_ms: u64,
-        /// What the last attempt met.
+        /// The error of the last attempt.
         last: String,
     },
     /// Other members of a group hold partitions, and do not read them.
@@ -145,7 +145,7 @@ pub enum Error {
     Unread {
         /// The group.
         group: String,
-        /// What is left.
+        /// The partitions that are not read to their end.
         partitions: Vec<Unread>,
         /// For how long nothing has changed.
         waited_ms: u64,
@@ -190,14 +190,14 @@ impl fmt::Display for Listed<'_> {
     }
 }
 
-/// One try to reach an address.
+/// The failed attempts to reach one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
-    /// What was tried.
+    /// The address.
     pub address: Address,
-    /// What came of it.
+    /// Why it could not be reached.
     pub cause: String,
-    /// How often.
+    /// How many times it was tried.
     pub times: u32,
 }
 
@@ -245,7 +245,7 @@ impl Error {
         }
     }
 
-    /// The broker's code, if a broker spoke.
+    /// The error code, if this is a refusal.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {

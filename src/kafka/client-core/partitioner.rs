@@ -2,21 +2,22 @@
 
 use purlin_base::types::PartitionIndex;
 
-/// How a record without an explicit partition finds its one.
+/// How the partition is chosen for a record that names none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Partitioner {
     /// By the key's murmur2 hash, exactly as the Java client; records without a key fill one
     /// partition's batch after the other (KIP-480).
     #[default]
     Murmur2,
-    /// By the key's CRC-32, as librdkafka's `consistent_random`; without a key as above.
+    /// By the key's CRC-32, as librdkafka's `consistent_random`. Keyless records go as with
+    /// `Murmur2`.
     Crc32,
-    /// One after the other, whatever the key.
+    /// Each partition in turn, whatever the key.
     RoundRobin,
 }
 
 impl Partitioner {
-    /// The partition of `count` for a key; `None` when the key has no say.
+    /// The partition for a key among `count` partitions, or `None` if the key does not decide it.
     ///
     /// # Panics
     /// When `count` is zero: a topic without partitions does not exist.

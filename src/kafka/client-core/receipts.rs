@@ -1,4 +1,5 @@
-//! Purlin's share requests without a session, whose locks belong to receipts. Each call is one attempt.
+//! Purlin's sessionless share requests. A record's lock belongs to a receipt that the caller
+//! presents, and not to a session. No call retries.
 
 use super::connection::Connection;
 use super::coordinator::Coordinator;
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A broker that ignores the tag finds no such session, and refuses.
+/// A placeholder session. A broker that ignores the receipt tag does not find it, and refuses.
 const MEMBER: &str = "receipts";
 const SESSION_EPOCH: i32 = 1;
 
@@ -32,7 +33,7 @@ pub struct Source {
     pub topic_id: TopicId,
 }
 
-/// Applies to those of the offsets from `first` to `last` that the holder has.
+/// An acknowledgement of those offsets from `first` to `last` that `holder` has locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ack {
     pub holder: Holder,
@@ -79,7 +80,7 @@ impl Source {
         self.check(None, response.error_code, response.error_message.as_deref())
     }
 
-    /// Pass each row of the response to [`Self::check`].
+    /// Acquires records from a leader. Pass each row of the response to [`Self::check`].
     pub async fn fetch(
         &self,
         leader: &Connection,
@@ -109,7 +110,7 @@ impl Source {
         Ok(response)
     }
 
-    /// Returns, for each partition and each of its acknowledgements, whether that is lost.
+    /// Sends acknowledgements. Returns for each, by partition, whether its lock was already lost.
     pub async fn acknowledge(
         &self,
         leader: &Connection,

@@ -106,7 +106,7 @@ pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize)
     }
 }
 
-/// Uncommitted records too, outside of a fetch session. The rows of a topic must be adjacent.
+/// A fetch without a session that includes uncommitted records. A topic's rows must be adjacent.
 pub fn fetch<'a>(
     rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
     max_wait_ms: i32,
@@ -217,7 +217,7 @@ pub fn command(tag: u32, command: &impl serde::Serialize) -> DescribeClusterRequ
     request
 }
 
-/// The value of a tagged field.
+/// Encodes a value as JSON, for a tagged field.
 pub fn json(value: &impl serde::Serialize) -> Bytes {
     serde_json::to_vec(value).expect("invariant: plain data encodes").into()
 }
@@ -235,7 +235,7 @@ pub fn none_if<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>
     }
 }
 
-/// A group that does not exist has no offsets and no members.
+/// Treats a group that does not exist as one without offsets or members.
 pub fn or_no_group<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     none_if(ErrorCode::GroupIdNotFound, result).map(Option::unwrap_or_default)
 }

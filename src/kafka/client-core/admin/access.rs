@@ -36,7 +36,7 @@ pub struct UserCredential {
     pub user: String,
     pub mechanism: ScramMechanism,
     pub iterations: u32,
-    /// Only from [`Admin::export_users`], and not from Kafka.
+    /// The stored credential. Only [`Admin::export_users`] sets it, and Kafka never returns it.
     pub stored: Option<ScramCredential>,
 }
 
@@ -301,7 +301,7 @@ impl Admin {
         Ok(quotas)
     }
 
-    /// Each entity may appear once.
+    /// Sets or removes quotas. Each entity may appear only once in `changes`.
     pub async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
         let part = |(kind, name): (&str, Option<&str>)| EntityData {
             entity_type: kind.into(),

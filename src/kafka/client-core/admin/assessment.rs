@@ -36,7 +36,7 @@ const TOPICS_AT_ONCE: usize = 8;
 /// What to tell the user before a change.
 #[derive(Debug, Default, Serialize)]
 pub struct Assessment {
-    /// Sentences. There are none if the change is harmless.
+    /// The effects, as sentences. The list is empty if the change is harmless.
     pub effects: Vec<String>,
     /// Absent if the change destroys no records.
     pub undo: Option<Undo>,
@@ -49,7 +49,7 @@ pub struct Assessment {
 pub struct Undo {
     pub text: String,
     pub command: Option<String>,
-    /// The text says that the bucket lacks records.
+    /// Whether `text` says that the bucket lacks some of the records.
     #[serde(skip)]
     pub is_partial: bool,
 }
@@ -72,12 +72,13 @@ struct Bucket {
 }
 
 impl<'a> Assessor<'a> {
-    /// Leaves the rights to the brokers.
+    /// Creates an assessor that tries every request, and leaves authorization to the brokers.
     pub fn new(admin: &'a Admin) -> Self {
         Self { admin, may_read: true, may_describe_cluster: true }
     }
 
-    /// Never fails, because a topic must be deletable in a damaged cluster.
+    /// Assesses the deletion of a topic. It never fails, because a topic must be deletable in a
+    /// damaged cluster.
     pub fn topic_deletion(self, topic: &'a str) -> BoxFuture<'a, Assessment> {
         Box::pin(async move {
             let records = match self.held(topic).await {
@@ -89,7 +90,7 @@ impl<'a> Assessor<'a> {
         })
     }
 
-    /// For the deletion of these offsets of each partition.
+    /// Assesses the deletion of these offsets of each partition.
     pub async fn record_deletion(
         self,
         topic: &str,
@@ -98,7 +99,7 @@ impl<'a> Assessor<'a> {
         if offsets.values().all(Range::is_empty) {
             return Assessment::default();
         }
-        // The broker refuses this, and says why.
+        // The broker refuses to delete records of a compacted topic, and says why.
         if self
             .configs(&[topic])
             .await
@@ -124,7 +125,7 @@ impl<'a> Assessor<'a> {
         }
     }
 
-    /// For a change of one topic's configs, or of the defaults of all topics.
+    /// Assesses a change of one topic's configs, or of the defaults of all topics.
     pub fn config_change(
         self,
         resource: &'a Resource,

@@ -1,4 +1,4 @@
-//! A bucket that is ahead of its cluster.
+//! Resolves a conflict in which the bucket is ahead of its cluster's metadata.
 
 use super::{Admin, check};
 use crate::{Error, requests};
@@ -7,7 +7,8 @@ use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use purlin_base::types::tier::{Effects, Resolution};
 
 impl Admin {
-    /// `None` if the broker is Kafka, or an older release.
+    /// Adopts or leaves the bucket, and returns the effects. Returns `None` if the broker is Kafka,
+    /// or an older release.
     #[doc(hidden)]
     pub async fn resolve_bucket(
         &self,

@@ -1,4 +1,4 @@
-//! Deletions, with what the bucket lacks of the deleted records.
+//! Deletes topics, and reports which of their records the bucket lacks.
 
 use super::{Admin, check, left_out, moved};
 use crate::Error;
@@ -7,8 +7,8 @@ use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 
 impl Admin {
-    /// Also returns what the bucket lacks of a tiered or saved topic. With `keeps_unsaved`, the
-    /// deletion is then refused.
+    /// Deletes a topic, and also returns a description of the records that the bucket lacks. With
+    /// `keeps_unsaved`, the deletion is refused if there are any.
     #[doc(hidden)]
     pub async fn delete_saved_topic(
         &self,

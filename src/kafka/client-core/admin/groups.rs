@@ -1,4 +1,4 @@
-//! Administration of groups: who is in them, how far they have come, and changing that.
+//! Lists, describes and deletes groups, and reads and changes their committed offsets.
 
 use super::{Admin, check, left_out};
 use crate::Error;
@@ -32,7 +32,8 @@ pub struct GroupListing {
     pub group: String,
     /// `consumer` (the broker assigns), `classic` (a member does) or `share`; none from old brokers.
     pub kind: Option<String>,
-    /// What its members do, such as `consumer` or `connect`; empty for mere offsets.
+    /// The protocol type, such as `consumer` or `connect`. It is empty if the group only has
+    /// offsets.
     pub protocol: String,
     /// Its state, for instance `Stable`; none from old brokers.
     pub state: Option<String>,
@@ -49,7 +50,7 @@ pub struct GroupInfo {
     pub kind: &'static str,
     /// Its state, for instance `Stable`.
     pub state: String,
-    /// What assigns partitions; empty when nothing has yet.
+    /// The name of the assignor, which is empty before the first assignment.
     pub assignor: String,
     /// The broker that coordinates it.
     pub coordinator: NodeId,
@@ -62,24 +63,23 @@ pub struct GroupInfo {
 pub struct GroupMember {
     /// Its id.
     pub id: String,
-    /// The name by which it is known over restarts, if it has one.
+    /// Its `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
-    /// What its client calls itself.
+    /// Its `client.id`.
     pub client_id: String,
     /// Where it connects from.
     pub host: String,
-    /// What it has.
+    /// The partitions that are assigned to it.
     pub partitions: Vec<TopicPartition>,
-    /// What it will have, where that is told and differs.
+    /// Its target assignment, if the broker reports one that differs from `partitions`.
     pub target: Option<Vec<TopicPartition>>,
 }
 
 impl Admin {
     /// The groups of the cluster, by name: each broker is asked for those that it coordinates.
     ///
-    /// # Errors
-    /// [`Error::Refused`] with a broker's reason, and those of reaching them: a list with holes would
-    /// be taken for all there is.
+    /// # Errors [`Error::Refused`] with a broker's reason, and those of reaching them: a partial
+    /// list would be mistaken for a complete one.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let mut retry = self.cluster.retry();
         loop {
@@ -89,12 +89,12 @@ impl Admin {
             match futures::future::try_join_all(requests).await {
                 Ok(lists) => {
                     let listed = lists.into_iter().flatten();
-                    // A group that moves while it is asked for is told by two brokers.
+                    // A group that moves during the listing may be reported by two brokers.
                     let by_name: BTreeMap<String, GroupListing> =
                         listed.map(|one| (one.group.clone(), one)).collect_tree();
                     return Ok(by_name.into_values().collect());
                 }
-                // Shards that are being loaded; or a broker that is gone, which metadata will tell.
+                // A coordinator may be loading, or a broker gone, which fresh metadata will show.
                 Err(error) => retry.after(error).await?,
             }
         }
@@ -131,7 +131,7 @@ impl Admin {
                 )
         };
         match self.describe_consumer_group(&coordinator).await {
-            // Classic groups are none of those, and older brokers have none of them.
+            // The group may be of another type, or the broker too old for this request.
             Err(error) if is_other_type(&error) => {}
             result => return result,
         }
@@ -178,13 +178,13 @@ impl Admin {
         let Some(group) = response.groups.first() else { return Err(left_out(what)) };
         check(what.clone(), group.error_code, group.error_message.as_deref())?;
         if *group.group_state == *"Dead" {
-            // Up to version 5 that is how a group looks that does not exist.
+            // Up to version 5, a group that does not exist is reported as `Dead`.
             return Err(Error::refused(what, ErrorCode::GroupIdNotFound, None));
         }
         Ok(classic_group(group, coordinator.node().await?))
     }
 
-    /// How far a group has come, in every partition that it has committed.
+    /// Returns all committed offsets of a group.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
@@ -200,7 +200,7 @@ impl Admin {
         Ok(known.collect_tree())
     }
 
-    /// Sets how far a group has come. Only a group without members can be told.
+    /// Commits offsets for a group, which must have no members.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason for the first partition that was refused, and those
@@ -228,7 +228,7 @@ impl Admin {
         self.cluster.retry().run(attempt).await
     }
 
-    /// Forgets a group without members, with its offsets.
+    /// Deletes a group without members, with its offsets.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
@@ -248,7 +248,8 @@ impl Admin {
         check(what, result.error_code, None)
     }
 
-    /// Forgets how far a group has come in some partitions, of topics that no member reads.
+    /// Deletes a group's committed offsets in these partitions. No member may subscribe to their
+    /// topics.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
@@ -329,7 +330,7 @@ fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
         instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
         client_id: member.client_id.to_string(),
         host: host(&member.client_host),
-        // What other kinds of groups put there is known to them alone.
+        // Other protocol types have assignment formats of their own.
         partitions: match &*group.protocol_type {
             "consumer" => assigned(member.member_assignment.clone()).unwrap_or_default(),
             _ => Vec::new(),
@@ -346,7 +347,7 @@ fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
     }
 }
 
-/// Kafka's brokers put a slash before an address.
+/// Strips the slash that Kafka's brokers put before an address.
 pub(super) fn host(text: &str) -> String {
     text.trim_start_matches('/').to_owned()
 }
@@ -360,7 +361,7 @@ fn assigned(bytes: Bytes) -> Option<Vec<TopicPartition>> {
     let mut reader = Reader::new(bytes);
     let _version: [u8; 2] = reader.array().ok()?;
     let mut all = Vec::new();
-    // A topic takes a length and a count at least.
+    // A topic takes at least 6 bytes: the length of its name, and a partition count.
     let topics = reader.count(false, 6, size_of::<TopicPartition>()).ok()??;
     for _ in 0..topics {
         let topic = reader.string(false).ok()??;

@@ -45,9 +45,9 @@ pub struct Health {
     pub brokers: usize,
     pub topics: usize,
     pub partitions: usize,
-    /// Nodes that the controller keeps from leading: it does not hear of them.
+    /// Nodes that the controller has fenced, and so keeps from leading.
     pub fenced: Vec<i32>,
-    /// Nodes that do not answer here, fenced or not.
+    /// Nodes that do not respond to this client, whether fenced or not.
     pub unreachable: Vec<i32>,
     /// Partitions with replicas that are not in sync, other than those that a move adds in place of others.
     pub under_replicated: Vec<String>,
@@ -65,11 +65,11 @@ pub struct Health {
     pub(crate) read_only: Vec<String>,
     /// Partitions without a leader: neither read nor written.
     pub(crate) offline: Vec<String>,
-    /// Partitions whose leader does not answer here: neither read nor written.
+    /// Partitions whose leader does not respond to this client.
     pub(crate) leader_unreachable: Vec<String>,
     /// Partitions with one replica, in a cluster of several nodes.
     pub(crate) single_replica: Vec<String>,
-    /// The metadata group; none when nobody answers for it.
+    /// The metadata quorum, or `None` if no node describes it.
     pub quorum: Option<Quorum>,
     /// Nodes that are being replaced or are in maintenance, and disks that fill.
     pub healing: HealingStatus,
@@ -99,7 +99,7 @@ pub struct Reason {
 pub enum Cause {
     NoController,
     NodeDown(NodeId),
-    /// It is down, and holds a history that keeps it from rejoining.
+    /// The node is down, and cannot rejoin because its metadata history has diverged.
     NodeDiverged(NodeId),
     NodeFenced(NodeId),
     NodeUnreachable(NodeId),
@@ -133,27 +133,27 @@ pub fn sentence(node: NodeId, finding: &Finding) -> String {
     format!("node {node}: {}", finding.message)
 }
 
-/// The metadata group.
+/// The voters of the metadata quorum.
 #[derive(Serialize)]
 pub struct Quorum {
     pub(crate) voters: Vec<i32>,
     /// Voters that answer.
     pub(crate) alive: Vec<i32>,
-    /// How many of them there have to be.
+    /// How many voters must be alive.
     pub(crate) majority: usize,
     /// How many more may fail before the metadata cannot change any more.
     pub(crate) may_fail: usize,
 }
 
-/// What was found out, before it is evaluated.
+/// The raw responses from which `evaluate` derives the cluster's health.
 pub struct Facts {
     pub cluster: ClusterInfo,
     pub topics: Snapshot,
     pub moves: Moves,
     pub unreachable: BTreeSet<NodeId>,
     pub quorum: Option<QuorumInfo>,
-    /// `min.insync.replicas` by topic, of those with a replica that is not in sync or does not
-    /// answer, as far as brokers tell.
+    /// `min.insync.replicas` of the topics that have a replica out of sync or unreachable, as far
+    /// as brokers report it.
     pub min_isr: BTreeMap<String, usize>,
     pub reports: BTreeMap<NodeId, Report>,
     pub healing: HealingStatus,
@@ -168,7 +168,8 @@ impl Admin {
 
     async fn health_unboxed(&self) -> Result<Health, Error> {
         let facts = self.health_facts().await?;
-        // A principal without Describe on the cluster gets neither, which is no outage.
+        // A principal without Describe on the cluster gets no quorum and no reports, which must not
+        // look like an outage.
         if facts.quorum.is_none()
             && facts.reports.is_empty()
             && let Ok(Err(error)) =
@@ -181,7 +182,7 @@ impl Admin {
     }
 
     pub async fn health_facts(&self) -> Result<Facts, Error> {
-        // First, because it moves the client from a read-only node to the majority, if there is one.
+        // This comes first, because it moves the client from a read-only node to the majority.
         let (topics, moves) = self.topics_and_moves().await?;
         let cluster = self.describe_cluster().await?;
         let requested = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
@@ -197,7 +198,7 @@ impl Admin {
         Ok(Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing })
     }
 
-    /// Empty if no broker tells in time.
+    /// Returns the status of node replacements, which is empty if no broker responds in time.
     pub async fn healing(&self) -> HealingStatus {
         let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.rebalance_status()).await;
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
@@ -232,19 +233,19 @@ pub fn is_superseded(broker: &ClusterBroker, all: &[ClusterBroker]) -> bool {
     broker.fenced && all.iter().any(|other| !other.fenced && other.address == broker.address)
 }
 
-/// What one partition takes now.
+/// Which requests a partition can serve now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
     All,
-    /// Reads; `acks=all` waits for a replica in sync that nobody can take out of the ISR.
+    /// Only reads work: `acks=all` waits for a dead replica that nobody can take out of the ISR.
     Stalled,
-    /// Reads; too few living replicas are in sync for `acks=all`.
+    /// Only reads work: too few live replicas are in sync for `acks=all`.
     BelowMinIsr,
-    /// Reads of the records that one replica knows to be committed.
+    /// Only the records that one replica knows to be committed can be read.
     ReadOnly,
-    /// Nothing: its leader does not answer here.
+    /// Nothing works: the leader does not respond to this client.
     LeaderUnreachable,
-    /// Nothing: it has no leader.
+    /// Nothing works: the partition has no leader.
     Offline,
 }
 
@@ -343,7 +344,8 @@ pub fn evaluate(facts: &Facts) -> Health {
             }
         }
     }
-    // What is said of other absent nodes would make one with the only copy look expendable.
+    // Diverged nodes get their own text. The usual advice for an absent node would make one that
+    // has the only copy look expendable.
     let diverged =
         reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
     health.reasons = reasons(&health, facts, &diverged);
@@ -386,7 +388,8 @@ fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
     Quorum { voters, alive, majority, may_fail }
 }
 
-/// Only the controller can report on the group, so without a response there is none.
+/// Whether the metadata can change. Only the controller can describe the quorum, so no response
+/// means that there is no controller.
 pub fn metadata_works(health: &Health) -> bool {
     let majority = |quorum: &Quorum| quorum.alive.len() >= quorum.majority;
     health.controller.is_some() && health.quorum.as_ref().is_some_and(majority)
@@ -576,7 +579,7 @@ fn count_partitions(names: &[String], all: usize, what: &str) -> String {
     format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names))
 }
 
-/// The first few names.
+/// Joins the first few names, and says how many more there are.
 pub fn name_some(names: &[String]) -> String {
     let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
     let more = names.len().saturating_sub(NAMED_MAX);
@@ -584,12 +587,12 @@ pub fn name_some(names: &[String]) -> String {
     format!("{}{rest}", shown.join(", "))
 }
 
-/// Partitions that can be read.
+/// The number of partitions that can be read.
 pub fn read(health: &Health) -> usize {
     health.partitions - health.offline.len() - health.leader_unreachable.len()
 }
 
-/// Partitions that take writes with `acks=all`.
+/// The number of partitions that take writes with `acks=all`.
 pub fn written(health: &Health) -> usize {
     read(health)
         - health.read_only.len()

@@ -1,4 +1,5 @@
-//! The stored memberships of the groups that ACLs name. They travel in the APIs for users.
+//! Reads and changes which users belong to the groups that ACLs name. The requests are tagged
+//! fields in the SCRAM credential APIs.
 
 use super::access::BATCH;
 use super::{Admin, check};
@@ -13,7 +14,8 @@ use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUs
 use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
 use purlin_security::access::{Membership, MembershipList};
 
-/// An item with these fields has no valid mechanism, so a broker that ignores them refuses it.
+/// The tagged field that names `group`. An item with it has no valid mechanism, so a broker that
+/// ignores the field refuses the item.
 fn naming(group: &str) -> TaggedFields {
     let mut fields = TaggedFields::default();
     fields.push(MEMBERSHIP_TAG, Bytes::copy_from_slice(group.as_bytes()));
@@ -22,7 +24,8 @@ fn naming(group: &str) -> TaggedFields {
 
 #[doc(hidden)]
 impl Admin {
-    /// `None` if the cluster cannot store any: it is Kafka, or its metadata version is too old.
+    /// Lists the memberships. Returns `None` if the cluster cannot store any: it is Kafka, or its
+    /// metadata version is too old.
     pub async fn memberships(&self) -> Result<Option<MembershipList>, Error> {
         const WHAT: &str = "listing memberships";
         let request = DescribeUserScramCredentialsRequest {
@@ -43,7 +46,7 @@ impl Admin {
         })
     }
 
-    /// One that exists already is no error.
+    /// Adds memberships. One that already exists is not an error.
     pub async fn add_memberships(&self, memberships: &[Membership]) -> Result<(), Error> {
         let item = |membership: &Membership| ScramCredentialUpsertion {
             name: Str::from(&membership.user),
@@ -56,7 +59,7 @@ impl Admin {
         Ok(())
     }
 
-    /// One that does not exist is no error.
+    /// Removes memberships. One that does not exist is not an error.
     pub async fn remove_memberships(&self, memberships: &[Membership]) -> Result<(), Error> {
         let item = |membership: &Membership| ScramCredentialDeletion {
             name: Str::from(&membership.user),

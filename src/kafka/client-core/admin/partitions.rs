@@ -54,8 +54,8 @@ impl Admin {
         self.delete_saved_records(topic, before, false).await.0
     }
 
-    /// Also returns what the bucket lacks of a tiered or saved topic. With `keeps_unsaved`, the
-    /// leaders that found so refuse the deletion.
+    /// Like `delete_records`, but also returns a description of the records that the bucket lacks.
+    /// With `keeps_unsaved`, a leader that has such records refuses the deletion.
     pub async fn delete_saved_records(
         &self,
         topic: &str,

@@ -19,7 +19,7 @@ const LEADERS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The start and end of each partition of a topic.
 type Ranges = BTreeMap<i32, (Offset, Offset)>;
 
-/// A group in one partition.
+/// A group's committed offset and position in one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionPosition {
     pub committed: Offset,

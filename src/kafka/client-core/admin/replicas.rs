@@ -29,7 +29,7 @@ use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pages of one listing that a client asks for.
+/// The most pages that the client requests for one listing.
 const CLIENT_PAGES_MAX: usize = 1_000;
 
 /// How long the other nodes get to confirm a removal whose response was lost.
@@ -56,7 +56,7 @@ pub struct QuorumInfo {
 /// One member of the metadata group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumMember {
-    /// Who.
+    /// Its node id.
     pub id: NodeId,
     /// One more than the last entry in its log; none when the leader does not know.
     pub log_end: Option<i64>,
@@ -66,7 +66,7 @@ pub struct QuorumMember {
     pub caught_up_at_ms: Option<i64>,
 }
 
-/// What one partition takes on one broker, and how far it is behind.
+/// The size and lag of one partition's replica on one broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaUsage {
     /// Bytes of its segments.
@@ -88,29 +88,29 @@ pub struct PartitionState {
     pub replicas: Vec<NodeId>,
     /// The in-sync ones.
     pub isr: Vec<NodeId>,
-    /// Those outside of the ISR that may lead all the same (KIP-966).
+    /// The eligible leader replicas, which may lead although they are outside the ISR (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Those that are out of reach or lost their storage.
+    /// The replicas that are unreachable or have lost their storage.
     pub offline: Vec<NodeId>,
 }
 
 /// A partition that is moving.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moving {
-    /// Those that come.
+    /// The replicas that are being added.
     pub adding: Vec<NodeId>,
-    /// Those that go.
+    /// The replicas that are being removed.
     pub removing: Vec<NodeId>,
 }
 
-/// Where a partition is to go: its replicas in the end, or none to give a move up.
+/// A request to reassign a partition, or to cancel its reassignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The topic.
     pub topic: String,
     /// Its partition.
     pub partition: i32,
-    /// The replicas in the end.
+    /// The target replicas, or `None` to cancel the move.
     pub replicas: Option<Vec<NodeId>>,
 }
 
@@ -149,7 +149,7 @@ impl Admin {
         self.cluster.open(&broker.address).await.is_ok()
     }
 
-    /// What each partition takes on one broker, by topic and number.
+    /// The size and lag of each replica on one broker, by topic and partition.
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
@@ -196,8 +196,8 @@ impl Admin {
         Err(left_out(format!("the end of topic '{topic}'")))
     }
 
-    /// Begins moves of partitions, or gives them up. The outcomes are in the order of `moves`.
-    /// The partitions are pinned: a rebalance leaves them where they are put.
+    /// Begins moves of partitions, or cancels them. The outcomes are in the order of `moves`. The
+    /// partitions are pinned: a rebalance leaves them where they are put.
     ///
     /// # Errors
     /// [`Error::Refused`] when all are refused, and those of reaching a broker.
@@ -281,9 +281,8 @@ impl Admin {
 
     /// Lets the preferred replicas lead again: of these partitions, or of all.
     ///
-    /// # Errors
-    /// [`Error::Refused`] with the broker's reason, and those of reaching it. That nothing had to
-    /// be done, or cannot be done for some partition now, is none.
+    /// # Errors [`Error::Refused`] with the broker's reason, and those of reaching it. It is not an
+    /// error if a partition needs no election, or cannot have one now.
     pub async fn elect_preferred(&self, of: Option<&[(String, i32)]>) -> Result<(), Error> {
         let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in of.into_iter().flatten() {

@@ -51,7 +51,7 @@ impl Admin {
     async fn report(&self, broker: &ClusterBroker) -> Result<Option<Report>, Error> {
         let mut request = DescribeClusterRequest::default();
         request.unknown_tagged_fields.push(REPORT_TAG, Bytes::new());
-        // The console asks every few seconds, and a new connection costs a login.
+        // The connection is pooled, since the console asks often and a new one costs a login.
         let connection = match self.cluster.connection(broker.id, Purpose::Report).await {
             // Metadata omits fenced brokers.
             Err(Error::Refused { code: ErrorCode::BrokerNotAvailable, .. }) => {
@@ -69,7 +69,7 @@ impl Admin {
         Ok(serde_json::from_slice(json).inspect_err(unreadable).ok())
     }
 
-    /// Raises the cluster's metadata version for good.
+    /// Raises the cluster's metadata version, which cannot be undone.
     pub async fn finalize(&self, version: MetadataVersion, dry_run: bool) -> Result<(), Error> {
         let request = UpdateFeaturesRequest {
             timeout_ms: self.timeout_ms(),

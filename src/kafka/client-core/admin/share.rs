@@ -27,10 +27,11 @@ use std::collections::BTreeMap;
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
 
-/// A cluster that ignores [`KEEPS_FINISHED_TAG`] refuses this many, so no part can replace an earlier one.
+/// The most finished ranges in one request. A cluster that ignores [`KEEPS_FINISHED_TAG`] refuses
+/// this many, so a later request cannot replace the ranges of an earlier one there.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
-/// How far a share group has come in one partition.
+/// A share group's start offset and lag in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareOffset {
@@ -247,7 +248,7 @@ impl Admin {
     }
 }
 
-/// The group's error, or else a partition's whose stored state cannot be reached yet.
+/// The group's error, or else the error of a partition whose stored state is not available yet.
 fn seek_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);

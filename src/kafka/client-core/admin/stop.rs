@@ -1,4 +1,4 @@
-//! The requests of the stop check.
+//! The requests that check whether a node can be stopped safely.
 
 use super::{Admin, check, source_name};
 use crate::Error;

@@ -39,7 +39,7 @@ async fn describe(coordinator: &Coordinator) -> Result<DescribedStreamsGroup, Er
     Ok(group)
 }
 
-/// By member id. Empty for a group of another type.
+/// Returns the tasks of each member by its id, or nothing if the group is not a streams group.
 pub async fn tasks(
     admin: &Admin,
     group: &GroupInfo,
@@ -70,7 +70,7 @@ pub async fn tasks(
         .collect_tree())
 }
 
-/// A member's partitions are the inputs of its active tasks.
+/// Describes a streams group. A member's partitions are the inputs of its active tasks.
 pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
     let group = describe(coordinator).await?;
     let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

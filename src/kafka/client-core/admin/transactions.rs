@@ -257,7 +257,7 @@ impl Admin {
                     || !tracked.contains(&(one.topic.clone(), one.partition))
             });
         }
-        // A transaction that completed between the two questions only looks untracked.
+        // A transaction that completed meanwhile only looks untracked, so the list is read again.
         let txn_start =
             |one: &OpenTransaction| (one.topic.clone(), one.partition, one.start_offset);
         let suspects: BTreeSet<_> = suspects.iter().map(txn_start).collect_tree();

@@ -1,4 +1,4 @@
-//! Join tokens and the built-in CA.
+//! Requests about join tokens and the built-in certificate authority.
 
 use super::{Admin, check};
 use crate::{Error, requests};
@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use purlin_security::trust::control::{Request, Response};
 
 impl Admin {
-    /// Any broker responds. `None` if it is Kafka, or an older release.
+    /// Sends the request to any broker. Returns `None` if that is Kafka, or an older release.
     #[doc(hidden)]
     pub async fn trust(&self, what: &str, requested: Request) -> Result<Option<Response>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only: true, ..Default::default() };

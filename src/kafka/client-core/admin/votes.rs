@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 #[doc(hidden)]
 impl Admin {
-    /// `None` if the broker is Kafka, or an older release.
+    /// Moves a vote to another node. Returns `None` if the broker is Kafka, or an older release.
     pub async fn move_vote(
         &self,
         order: VoteMove,
@@ -19,7 +19,7 @@ impl Admin {
         self.order_quorum("moving a vote", VOTE_TAG, order, validate_only).await
     }
 
-    /// `None` if the broker is Kafka, or an older release.
+    /// Moves the controller's role. Returns `None` if the broker is Kafka, or an older release.
     pub async fn move_controller(
         &self,
         order: ControllerMove,

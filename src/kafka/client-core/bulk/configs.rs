@@ -153,7 +153,7 @@ impl Bulk {
         let resource_types = vec![resource.on_wire().0];
         let request = ListConfigResourcesRequest { resource_types, ..Default::default() };
         let connection = self.cluster.any_connection().await?;
-        // Before Kafka 4.1, they cannot be listed by type.
+        // Before Kafka 4.1, config resources cannot be listed by type.
         if connection.version_of::<ListConfigResourcesRequest>(i16::MAX) < Some(1) {
             return Ok(Vec::new());
         }

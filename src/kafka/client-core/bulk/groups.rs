@@ -50,7 +50,7 @@ fn reading(name: &str) -> String {
     format!("reading the offsets of group '{name}'")
 }
 
-/// Before Kafka 3.0, a response has only the topics of the group `first`.
+/// Parses the groups of a response. Before Kafka 3.0, it has only the group `first`.
 fn parse(first: &str, response: &OffsetFetchResponse) -> Outcomes<Group> {
     if response.groups.is_empty() {
         let topics = response.topics.iter().map(|topic| (&topic.name, &topic.partitions));

@@ -33,7 +33,7 @@ pub const CONCURRENCY: usize = 8;
 /// Partitions, or transactional ids, in one request.
 pub const PARTITIONS_PER_REQUEST: usize = 1_000;
 
-/// Users' log filters name this released target.
+/// The log target, which keeps its released name because users' log filters refer to it.
 const LOG_TARGET: &str = "purlin::backup::session";
 
 /// How long a broker may wait for replicas before it responds.
@@ -72,7 +72,8 @@ pub async fn concurrently<T, E>(
     stream::iter(jobs).buffer_unordered(CONCURRENCY).try_collect().await
 }
 
-/// A cluster without an authoriser, or of an older release, has nothing to list.
+/// Turns a missing feature into an empty list, as on a cluster without an authoriser or of an older
+/// release.
 pub fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
     match listed {
         Err(error) if is_missing(&error) => Ok(Vec::new()),
@@ -81,7 +82,7 @@ pub fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
 }
 
 impl Bulk {
-    /// A failing request is retried for `retry_timeout`.
+    /// Creates a session that retries a failing request for `retry_timeout`.
     pub fn new(cluster: Arc<Cluster>, retry_timeout: Duration) -> Self {
         let admin = Admin::new(Arc::clone(&cluster));
         Self { cluster, admin, retry_timeout, has_waited: false.into() }
@@ -117,8 +118,8 @@ impl Bulk {
         Ok(self.cluster.snapshot())
     }
 
-    /// Listings silently omit what a principal may not describe. An unused name tells whether it may
-    /// describe every topic and transactional id; if not, the snapshot cannot be called atomic.
+    /// Whether the principal may not describe every topic and transactional id, which is tested
+    /// with an unused name. Listings then silently omit some, so a backup cannot be called atomic.
     pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];

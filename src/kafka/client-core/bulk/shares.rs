@@ -31,13 +31,15 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Drops what lies at or beyond `end`, which would skip the first records after a restore.
+    /// Drops the progress at or beyond `end`, which would skip the first records after a restore.
     pub fn fit(&mut self, end: Offset) {
         self.start = self.start.min(end);
         self.finished.retain(|[first, _]| *first < end);
         self.finished.iter_mut().for_each(|[_, last]| *last = end.plus(-1).min(*last));
     }
 
+    /// Whether the start and the finished ranges are in order, and lie within a log that ends at
+    /// `end`.
     pub fn fits(&self, end: Offset) -> bool {
         let finished = self.finished.iter().flatten().copied();
         [Offset::ZERO, self.start].into_iter().chain(finished).chain([end]).is_sorted()
@@ -49,7 +51,7 @@ pub fn is_share_group(listing: &GroupListing) -> bool {
     listing.kind.as_deref() == Some("share")
 }
 
-/// Further rows of a partition continue its ranges.
+/// Builds a group from response rows. Further rows of a partition continue its ranges.
 fn assemble(
     name: &str,
     rows: impl IntoIterator<Item = (String, DescribedSharePartition)>,
@@ -119,7 +121,7 @@ impl Bulk {
             .await
     }
 
-    /// Fails on a cluster without share groups.
+    /// Reads one share group's progress. Fails on a cluster without share groups.
     pub async fn read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
         self.retrying(Some(&[]), async || self.try_read_share_group(name).await).await
     }

@@ -1,4 +1,5 @@
-//! Reaches a cluster of one node whose advertised address does not lead to it, as behind a mapped port.
+//! Reaches a single-node cluster through its bootstrap address when the advertised address does not
+//! work, as behind a mapped port.
 
 use super::reach::HEAD_START;
 use super::{Cluster, State};
@@ -12,7 +13,7 @@ use std::time::Duration;
 /// From this version on, a broker checks whom a request is meant for (KIP-1242).
 const IDENTITY_SINCE: i16 = 5;
 
-/// The only node's advertised address, and the one at which it has proved to be.
+/// The only node's advertised address, and the address at which it was verified to listen.
 #[derive(Debug)]
 pub(super) struct Detour {
     advertised: Address,

@@ -13,15 +13,16 @@ use tokio::time::{Instant, timeout};
 /// Milliseconds that the client waits for other brokers after metadata from a read-only node.
 const CLIENT_SEARCH_MS: u64 = 1_000;
 
-/// Milliseconds between two such searches.
+/// Milliseconds after a failed search for a broker with a quorum, before the next one.
 const CLIENT_SEARCH_PAUSE_MS: u64 = 2_000;
 
-/// Such a node's metadata may be of any age.
+/// Whether the response is from a node without a quorum, whose metadata may be of any age.
 pub(super) fn lacks_quorum(response: &MetadataResponse) -> bool {
     response.unknown_tagged_fields.get(NO_QUORUM_TAG).is_some()
 }
 
-/// A read-only node lists the leaders that it presents as offline.
+/// Whether the response is from a read-only node. Such a node may show that by listing a
+/// partition's leader as offline.
 fn is_read_only(response: &MetadataResponse) -> bool {
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     lacks_quorum(response)

@@ -1,4 +1,4 @@
-//! What metadata responses say, kept in a form that is easy to query.
+//! The client's cache of metadata responses, in a form that is easy to query.
 
 use super::majority::lacks_quorum;
 use crate::{Address, limits};
@@ -27,7 +27,7 @@ pub struct TopicInfo {
     pub name: String,
     /// Its id; all zero from brokers that have none.
     pub id: TopicId,
-    /// Whether the cluster keeps it for itself.
+    /// Whether it is an internal topic.
     pub internal: bool,
     /// The partitions by number, without gaps.
     pub partitions: Vec<PartitionInfo>,
@@ -40,15 +40,15 @@ pub struct PartitionInfo {
     pub leader: Option<NodeId>,
     /// Its epoch, or [`LeaderEpoch::NONE`].
     pub leader_epoch: LeaderEpoch,
-    /// All that hold it.
+    /// All replicas.
     pub replicas: Vec<NodeId>,
-    /// Those that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Those that are offline.
+    /// The offline replicas.
     pub offline: Vec<NodeId>,
 }
 
-/// All that metadata said so far.
+/// The brokers and topics that metadata responses have reported so far.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     /// The cluster's id, if the broker tells it.
@@ -101,7 +101,8 @@ impl Snapshot {
         brokers.find(|(_, broker)| broker.address == *address).map(|(node, _)| *node)
     }
 
-    /// Takes a response in. `requested` are the topics of the request; `None` means all.
+    /// Merges a response into the snapshot. `requested` are the topics of the request, and `None`
+    /// means all.
     pub(super) fn absorb(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
         if let Some(id) = &response.cluster_id {
             self.cluster_id = Some(id.to_string());
@@ -127,8 +128,7 @@ impl Snapshot {
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             let known = before.remove(name.as_str());
-            // A topic without a leader everywhere is still a topic; one that is in trouble for a
-            // moment keeps its old entry.
+            // A topic with a transient error keeps its old entry.
             let info = match topic.error_code {
                 _ if is_outdated
                     && known.as_ref().is_some_and(|known| known.id != topic.topic_id) =>
@@ -155,8 +155,8 @@ impl Snapshot {
 }
 
 impl Snapshot {
-    /// Takes a broker's word for who leads a partition by now, and where that one listens (KIP-951).
-    /// Gives whether there is somebody to go to by that, rather than by asking for metadata.
+    /// Records a new leader and its address from a broker's response (KIP-951). Returns whether the
+    /// client can go to that leader without refreshing the metadata.
     pub(super) fn learn_leader(
         &mut self,
         topic: &str,
@@ -168,7 +168,7 @@ impl Snapshot {
         let index = usize::try_from(partition).unwrap_or(usize::MAX);
         let Some(old) = info.partitions.get(index) else { return false };
         if old.leader_epoch == epoch && old.leader == Some(leader) {
-            // Another batch of the same time has brought it.
+            // The response for another batch has already reported this leader.
             return self.brokers.contains_key(&leader);
         }
         if leader == NodeId::NONE || epoch <= old.leader_epoch {
@@ -180,7 +180,7 @@ impl Snapshot {
                 self.brokers.insert(leader, BrokerInfo { address, rack });
             }
             (_, true) => {}
-            // Nobody knows where to go: ask for metadata.
+            // The leader's address is unknown, so the metadata has to be refreshed.
             (_, false) => return false,
         }
         let mut changed = TopicInfo::clone(info);
@@ -198,7 +198,7 @@ fn topic_info(topic: &MetadataResponseTopic, known: Option<&TopicInfo>) -> Topic
     let known = known.filter(|known| known.id == topic.topic_id);
     let mut sorted: Vec<&MetadataResponsePartition> = topic.partitions.iter().collect();
     sorted.sort_dyn_by_key(|partition| partition.partition_index);
-    // Numbers without gaps are what all brokers give; what comes after a gap is not usable.
+    // Brokers number partitions without gaps. Any partition after a gap is ignored.
     let usable = sorted
         .iter()
         .enumerate()

@@ -30,21 +30,22 @@ use tokio::time::Instant;
 /// Settings that producer, consumer and admin share.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
-    /// Where to begin.
+    /// The addresses to connect to first.
     pub bootstrap: Vec<Address>,
     /// What brokers show in their logs and quotas.
     pub client_id: String,
     /// How long to look for any broker that responds.
     pub reach_timeout_ms: u64,
-    /// For one connection.
+    /// The timeout for opening one connection.
     pub connect_timeout_ms: u64,
-    /// For one request.
+    /// The timeout for one request.
     pub request_timeout_ms: u64,
-    /// For the first broker that is asked what any can answer: it may stand still while others do not.
+    /// The timeout for the first attempt at a request that any broker can serve. It is shorter,
+    /// because that broker may hang while the others work.
     pub first_timeout_ms: u64,
-    /// Between two attempts at first; doubles up to ten times as much.
+    /// The first pause between two attempts. It doubles, up to ten times this value.
     pub retry_backoff_ms: u64,
-    /// After this long metadata is asked for again without a reason.
+    /// The age at which metadata is refreshed even without an error.
     pub metadata_age_ms_max: u64,
 }
 
@@ -73,7 +74,8 @@ pub enum Purpose {
     Report,
 }
 
-/// The shared picture. Hold it in an `Arc`; producer, consumer and admin may share one.
+/// The client's metadata and connections for one cluster. Hold it in an `Arc`; producer, consumer
+/// and admin may share one.
 #[derive(Debug)]
 pub struct Cluster {
     options: ClusterOptions,
@@ -87,11 +89,11 @@ struct State {
     snapshot: Snapshot,
     refreshed: Option<Instant>,
     slots: HashMap<(NodeId, Purpose), Arc<OnceCell<Connection>>>,
-    /// Some connection that works, for what any broker can answer.
+    /// A working connection, for requests that any broker can serve.
     any: Option<Connection>,
-    /// Who was waited for in vain, most recently: others are asked before it.
+    /// The broker that most recently failed to respond. Others are tried before it.
     silent: Option<Address>,
-    /// When no broker with a quorum was last found.
+    /// When a search for a broker with a quorum last failed.
     searched: Option<Instant>,
     detour: Option<detour::Detour>,
 }
@@ -180,8 +182,8 @@ impl Cluster {
         Some((partition.leader?, partition.leader_epoch))
     }
 
-    /// Takes a broker's word for who leads a partition by now (KIP-951). Gives whether there is
-    /// somebody to go to by that, rather than by asking for metadata.
+    /// Records a new leader from a broker's response (KIP-951). Returns whether the client can go
+    /// to that leader without refreshing the metadata.
     pub(crate) fn learn_leader(
         &self,
         topic: &str,
@@ -192,7 +194,7 @@ impl Cluster {
         self.lock().snapshot.learn_leader(topic, partition, leader, address)
     }
 
-    /// How long ago metadata was last read.
+    /// Whether the metadata is older than `metadata_age_ms_max`, or was never read.
     #[must_use]
     pub(crate) fn is_stale(&self) -> bool {
         let age_max = Duration::from_millis(self.options.metadata_age_ms_max);
@@ -226,8 +228,8 @@ impl Cluster {
     }
 
     async fn find_topic(&self, name: &str, create: bool) -> Result<Arc<TopicInfo>, Error> {
-        // A topic that was created a moment ago may not be known to this broker yet; one that a
-        // broker creates on demand is there only at a later question.
+        // This broker may not know a new topic yet, and one that it creates on demand appears only
+        // in a later response.
         let attempts = if create { 50 } else { 3 };
         let mut backoff = self.backoff();
         for _ in 0..attempts {
@@ -278,14 +280,15 @@ impl Cluster {
         (!connection.is_closed()).then(|| connection.clone())
     }
 
-    /// How long the busiest connection has been [taking in](Connection::taking_in_ns) what came.
+    /// How long the busiest connection has spent [reading](Connection::taking_in_ns) from its
+    /// socket.
     pub(crate) fn taking_in_ns(&self) -> u64 {
         let state = self.lock();
         let open = state.slots.values().filter_map(|slot| slot.get());
         open.map(Connection::taking_in_ns).max().unwrap_or(0)
     }
 
-    /// Attempts for one request timeout.
+    /// Returns a retry policy that allows attempts for one request timeout.
     pub(crate) fn retry(&self) -> Retry {
         Retry::new(self.backoff(), Duration::from_millis(self.options.request_timeout_ms))
     }
@@ -306,13 +309,12 @@ impl Cluster {
 
     /// Sends any broker a request that may be repeated, until one answers or time is up.
     ///
-    /// # Errors
-    /// [`Error::Unreachable`], and what asking again cannot help.
+    /// # Errors [`Error::Unreachable`], and any error that is not retriable.
     pub async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let mut last = None;
         for attempt in 0..3 {
             let connection = self.any_connection().await?;
-            // Others get more time: perhaps all are busy.
+            // Later attempts get the full timeout, since all brokers may be busy.
             let all_ms = self.options.request_timeout_ms;
             let limit_ms =
                 if attempt == 0 { self.options.first_timeout_ms.min(all_ms) } else { all_ms };
@@ -371,8 +373,9 @@ impl Cluster {
         if let Some(open) = cell.get() {
             return Ok(open.clone());
         }
-        // In a task, because other callers wait for this attempt. A consumer keeps its unfinished
-        // requests between calls, and does not poll them while its owner makes another request.
+        // The connection opens in a task of its own, because other callers wait for this attempt. A
+        // consumer keeps its unfinished requests between calls, and does not poll them while its
+        // owner makes another request.
         let cluster = self.shared();
         let opening = async move { cell.get_or_try_init(|| cluster.open(&address)).await.cloned() };
         let mut task = AbortOnDrop(spawn::spawn("client-connect", opening));
@@ -383,7 +386,8 @@ impl Cluster {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
-    /// Lets the next metadata count even if its epochs are older, as after a rollback of the cluster.
+    /// Forgets all topics, so that the next metadata is accepted even if its epochs are older, as
+    /// after a rollback of the cluster.
     pub fn forget_topics(&self) {
         self.lock().snapshot.topics.clear();
     }

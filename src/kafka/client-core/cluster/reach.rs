@@ -11,21 +11,21 @@ use purlin_base::protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Milliseconds without a response after which the client asks other brokers whether the cluster
-/// still counts on the one that it waits for. It then asks again, more often at first.
+/// Milliseconds without a response after which the client asks other brokers whether the silent one
+/// is still in the cluster. It then asks again, more often at first.
 pub(crate) const CLIENT_SUSPICION_MS: u64 = 1_000;
 
 /// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
 /// connections and never responds, and must not use up the whole timeout.
 pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 
-/// Checks for a silent broker that follow the first in quick succession.
+/// How many checks of a silent broker follow the first one in quick succession.
 const QUICK_CHECKS: usize = 10;
 
 #[doc(hidden)]
 impl Cluster {
-    /// Some connection that works: the last one that did, or the first broker that responds, of
-    /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
+    /// Returns the last connection that worked, or else one to the first broker that responds. It
+    /// tries the known brokers and the bootstrap list repeatedly, until `reach_timeout_ms`.
     pub async fn any_connection(&self) -> Result<Connection, Error> {
         let last = self.lock().any.clone();
         match last {
@@ -37,7 +37,7 @@ impl Cluster {
         let begun = Instant::now();
         let limit = Duration::from_millis(self.options.reach_timeout_ms);
         let mut attempts: Vec<Attempt> = Vec::new();
-        // Quick at first: a broker that is starting is a matter of milliseconds.
+        // The first retries are quick, since a starting broker may be up within milliseconds.
         let mut backoff = Backoff::new(self.options.retry_backoff_ms.min(50));
         loop {
             let mut hopeless = true;
@@ -88,10 +88,9 @@ impl Cluster {
         state.silent = Some(address.clone());
     }
 
-    /// Waits for a broker's response as long as the cluster counts on that broker. One that stands
-    /// still keeps its connections open and refuses nothing, while all others know within a second
-    /// that it is gone. `topics` are those whose leader is asked, if the question is one for a
-    /// leader.
+    /// Waits for a broker's response unless the cluster has replaced that broker. A hung broker
+    /// keeps its connections open, while the others soon know that it is gone. If the request is
+    /// meant for a leader, `topics` names its topics.
     ///
     /// # Errors
     /// Those of the response; [`Error::Disconnected`] when the broker was given up.
@@ -110,10 +109,11 @@ impl Cluster {
         }
     }
 
-    /// Apart from [`Self::unless_gone`], so that it is not compiled again for each kind of response.
+    /// Waits until the cluster has replaced the broker. This is separate from
+    /// [`Self::unless_gone`], so that it is not compiled again for each type of response.
     async fn until_gone<'a>(&self, connection: &Connection, topics: impl Fn() -> Vec<&'a str>) {
         if self.lock().snapshot.node_at(connection.address()).is_none() {
-            // Reached by another name than it advertises: nobody can say that it is gone.
+            // The broker advertises another address, so metadata cannot show that it is gone.
             return std::future::pending().await;
         }
         let suspect_after = Duration::from_millis(CLIENT_SUSPICION_MS);
@@ -127,7 +127,8 @@ impl Cluster {
         }
     }
 
-    /// Asks others whether nothing is at an address any more: no broker, or none that leads these topics.
+    /// Asks other brokers whether the one at `address` has left the metadata, or no longer leads
+    /// any partition of these topics.
     async fn is_gone(&self, address: &Address, mut topics: Vec<&str>) -> bool {
         let is_alone =
             self.lock().snapshot.brokers.values().all(|broker| broker.address == *address);
@@ -153,7 +154,8 @@ impl Cluster {
         super::detour::open(self, address).await
     }
 
-    /// A SASL listener closes a connection that has not logged in, and does not say why.
+    /// Returns a clearer error if `error` was caused by a missing login. A SASL listener closes
+    /// such a connection without saying why.
     pub(super) async fn missing_login(&self, error: &Error) -> Option<Error> {
         let (Error::Disconnected { address, .. }, None) = (error, self.security.credentials())
         else {
@@ -192,7 +194,8 @@ impl Cluster {
             }
         }
         let silent = self.lock().silent.clone();
-        // Rotated, so that two brokers of a minority cannot pass a client back and forth.
+        // The list is rotated, so that two brokers of a minority cannot pass a client back and
+        // forth.
         let after = all.iter().position(|address| Some(address) == silent.as_ref());
         all.rotate_left(after.map_or(0, |index| index + 1));
         all
@@ -221,7 +224,7 @@ fn note(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
     };
     match attempts.iter_mut().find(|attempt| attempt.address == address) {
         Some(attempt) => {
-            // The last try may be cut short by the limit: a time-out says less than what came before.
+            // The deadline may have cut the last try short, so a timeout keeps the earlier cause.
             if !matches!(error, Error::Timeout { .. }) {
                 attempt.cause = cause;
             }

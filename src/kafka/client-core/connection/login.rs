@@ -19,14 +19,14 @@ use tokio::time::Instant;
 /// Marks the requests of a login. Other requests count up from 0.
 pub(super) const CORRELATION_ID: i32 = -2;
 
-/// A frame, and what holds the reader back until it is dropped.
+/// A login response, and a guard that pauses the reader task until it is dropped.
 pub(super) type Response = (Bytes, oneshot::Sender<()>);
 
 /// How a connection logs in.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) credentials: Credentials,
-    /// Of SaslAuthenticate.
+    /// The negotiated version of SaslAuthenticate.
     pub(super) version: i16,
     pub(super) client_id: Str,
 }
@@ -35,7 +35,7 @@ pub(super) struct Plan {
 pub(super) struct Session {
     responses: mpsc::Receiver<Response>,
     reader: Option<oneshot::Sender<()>>,
-    /// `None` once a login is valid for ever.
+    /// When the next login is due, or `None` if the session never expires.
     due: Option<Instant>,
 }
 
@@ -61,7 +61,7 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the session's lifetime.
+    /// Runs the SASL exchange, and returns the session's lifetime in milliseconds.
     async fn log_in(
         &mut self,
         plan: &Plan,
@@ -72,7 +72,7 @@ impl Session {
         let what = format!("{mechanism} login at {}", shared.address);
         let refused = |code, message: &str| Error::refused(&what, code, Some(message));
         let failed = |message: &str| refused(ErrorCode::SaslAuthenticationFailed, message);
-        // An identity provider may recover, so that is no refusal.
+        // An identity provider may recover, so its failure is a retriable error.
         let (mut message, mut exchange) = (plan.credentials.start().await)
             .map_err(|cause| Error::Disconnected { address: shared.address.clone(), cause })?;
 

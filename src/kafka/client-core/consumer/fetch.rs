@@ -1,4 +1,4 @@
-//! One fetch, and the batches of its response.
+//! Sends one Fetch request, and reads the batches of its response.
 
 use super::partition::Position;
 use super::{Batch, ConsumerOptions, Isolation, PartitionRequest};
@@ -27,7 +27,7 @@ pub(super) struct FetchResult {
 pub(super) struct Part {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
-    /// From where it was asked for.
+    /// The offset that was requested.
     pub(super) offset: Offset,
     pub(super) outcome: Result<Fetched, Error>,
 }
@@ -37,25 +37,25 @@ pub(super) struct Part {
 pub(super) struct Fetched {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
-    /// Where the next fetch goes on; nothing when there were no records.
+    /// The offset of the next fetch, or `None` if there were no records.
     pub(super) next_offset: Option<Offset>,
     pub(super) last_epoch: LeaderEpoch,
-    /// Where the log parts from what was fetched before.
+    /// The offset at which the leader's log diverges from what was fetched before.
     pub(super) fork: Option<Offset>,
-    /// The end as the isolation sees it.
+    /// The high watermark, or the last stable offset with `read_committed`.
     pub(super) end: Offset,
     pub(super) bytes: usize,
     /// Limits each batch after decompression.
     pub(super) decompressed_bytes_max: usize,
     rest: Bytes,
-    /// Aborted transactions, by first offset, that are still to come. None without isolation.
+    /// The aborted transactions still to come, the earliest last. `None` with `read_uncommitted`.
     aborted: Option<Vec<AbortedTransaction>>,
     /// Producers whose open transaction at this point was aborted.
     aborting: BTreeSet<ProducerId>,
 }
 
-/// Errors of a fetch that fresh metadata or a little time may cure, besides those that every
-/// request has.
+/// Whether fresh metadata or a little time may cure this fetch error. The errors that are retriable
+/// for every request are not listed here.
 pub fn may_pass(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -104,7 +104,8 @@ fn request(
 ) -> FetchRequest {
     let rows = requested.iter().map(|one| {
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
-        // Such a jump is a cut-over or a forced recovery, which may have replaced records (KIP-320).
+        // A large jump in the epoch means a cut-over or a forced recovery, which may have replaced
+        // records. The broker is then asked to check for divergence (KIP-320).
         let has_jumped =
             epoch.is_some_and(|epoch| epoch.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
@@ -150,7 +151,7 @@ fn parts(
     FetchResult { throttle_ms, parts }
 }
 
-/// What tells the topics of a response apart.
+/// The key that identifies a topic in a response: its id or its name.
 fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
     if by_id { ("", id) } else { (name, TopicId::ZERO) }
 }
@@ -173,7 +174,7 @@ pub(super) fn fetched(
         }
     };
     let records = data.records.unwrap_or_default();
-    // Where to go on is in the headers; the records are unpacked when they are wanted.
+    // The headers give the next offset. The records are decoded only when they are read.
     let mut next_offset = None;
     let mut last_epoch = LeaderEpoch::NONE;
     let mut iter = BatchIter::new(&records);
@@ -187,7 +188,7 @@ pub(super) fn fetched(
             // Brokers may truncate the last batch.
             Err(BatchError::Truncated { .. }) if next_offset.is_some() => is_truncated = true,
             Err(cause) => {
-                // With batches before it, the error comes when they have been read.
+                // If valid batches precede the error, it is reported once they have been read.
                 if next_offset.is_none() {
                     return Err(corrupt(one, cause));
                 }

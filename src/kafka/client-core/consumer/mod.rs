@@ -1,9 +1,8 @@
-//! Reading records of assigned partitions. Who assigns them is left open: the caller, or a group
-//! (`client::group`).
+//! Reading records of assigned partitions. The caller or the `group` module assigns them.
 //!
-//! One fetch is open per leader, while what came before is read, and none when too much waits to be
-//! read: a slow reader holds a bounded number of bytes. Checksums are checked, control batches and
-//! (with read committed) aborted transactions are left out.
+//! One fetch per leader is in flight while earlier records are read. Fetching pauses when too much
+//! is unread, so a slow reader holds a bounded number of bytes. Checksums are checked, control
+//! batches and (with read committed) aborted transactions are left out.
 
 pub(super) mod fetch;
 pub(super) mod offsets;
@@ -46,7 +45,7 @@ pub enum StartAt {
     Latest,
     /// This offset.
     Offset(Offset),
-    /// So many records before the end, or the beginning if there are fewer. They are read to count them.
+    /// This many records before the end, or the start if there are fewer. Counting them reads them.
     Tail(i64),
     /// The first record at or after this time; the end if there is none.
     Timestamp(TimestampMs),
@@ -78,17 +77,18 @@ impl Isolation {
 pub struct ConsumerOptions {
     /// Which records may be read.
     pub isolation: Isolation,
-    /// Bytes of one fetch.
+    /// The most bytes in one fetch.
     pub fetch_bytes_max: usize,
-    /// Bytes of one partition in one fetch.
+    /// The most bytes of one partition in one fetch.
     pub partition_bytes_max: usize,
-    /// Bytes that a broker waits for.
+    /// The bytes that a broker waits for before it responds.
     pub fetch_bytes_min: usize,
-    /// How long a broker waits for them.
+    /// How long a broker waits for `fetch_bytes_min`.
     pub fetch_wait_ms_max: u64,
-    /// How long errors that may pass are borne, for one partition, before they are told.
+    /// How long a partition's transient errors are retried before they are returned.
     pub patience_ms: u64,
-    /// Where to go on in a partition whose next offset is gone; none makes that an error.
+    /// Where to continue in a partition whose next offset is out of range. `None` makes that an
+    /// error.
     pub reset: Option<StartAt>,
 }
 
@@ -117,7 +117,7 @@ pub struct ConsumerRecord {
     pub offset: Offset,
     /// Milliseconds since 1970, or -1.
     pub timestamp: TimestampMs,
-    /// Whose clock that is.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_kind: TimestampKind,
     /// Epoch of the leader that took the record.
     pub leader_epoch: LeaderEpoch,
@@ -137,7 +137,7 @@ pub struct Batch {
     pub(super) header: BatchHeader,
     /// Records before this offset were not asked for.
     pub(super) from: Offset,
-    /// Nor were those at or after this one.
+    /// Records at or after this offset were not asked for.
     pub(super) upto: Option<Offset>,
     pub(super) records: Records,
 }
@@ -149,7 +149,7 @@ impl Batch {
         (self.topic.clone(), self.partition)
     }
 
-    /// Where the reader stood before this batch.
+    /// The consumer's position before this batch.
     #[must_use]
     pub fn from(&self) -> Offset {
         self.from
@@ -195,7 +195,7 @@ impl Iterator for Batch {
     }
 }
 
-/// Where a partition stands.
+/// The consumer's position in one partition, and that partition's end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
     /// The topic.
@@ -213,13 +213,14 @@ pub struct Consumer {
     cluster: Arc<Cluster>,
     options: ConsumerOptions,
     positions: BTreeMap<(Arc<str>, i32), Position>,
-    /// Fetched and not read yet.
+    /// The data that was fetched and is not read yet.
     ready: VecDeque<Fetched>,
     ready_bytes: usize,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// Ended before anybody waited for it.
+    /// An event that completed when the new fetches were first polled. It is handled next.
     early: Option<Event>,
-    /// At most one per partition, because no fetch begins until all have ended.
+    /// The pending offset resets. There is at most one per partition, because no fetch begins until
+    /// all have ended.
     resets: VecDeque<Reset>,
     fetching: HashSet<NodeId>,
     refreshing: bool,
@@ -334,7 +335,7 @@ impl Consumer {
         self.drop_fetched(topic, partition);
     }
 
-    /// Goes on in a partition at `offset`, whatever was read of it.
+    /// Continues reading a partition at `offset`, and drops what was fetched of it.
     pub fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         self.drop_fetched(topic, partition);
         if let Some(position) = self.positions.get_mut(&(topic.clone(), partition)) {
@@ -353,7 +354,7 @@ impl Consumer {
         self.ready_bytes = self.ready.iter().map(|one| one.bytes).sum();
     }
 
-    /// Where the reader of a partition stands, and the leader epoch of the record before that.
+    /// The next offset to hand out in a partition, and the leader epoch of the record before it.
     pub(super) fn position(
         &self,
         topic: &Arc<str>,
@@ -363,7 +364,7 @@ impl Consumer {
         Some((position.handed_out, position.leader_epoch))
     }
 
-    /// Whether some partition has not reached its stop.
+    /// Whether some partition has not reached its stop offset.
     pub(super) fn is_reading(&self) -> bool {
         !self.positions.values().all(Position::is_finished)
     }
@@ -388,14 +389,14 @@ impl Consumer {
         self.ready.iter().any(|fetched| !fetched.is_read())
     }
 
-    /// How long the busiest of its connections has been taking in what came. While it does, [`Self::next`] may
-    /// wait for this client rather than for a broker.
+    /// How long the busiest connection has spent reading from its socket. While this grows,
+    /// [`Self::next`] may be waiting for this client rather than for a broker.
     #[must_use]
     pub fn taking_in_ns(&self) -> u64 {
         self.cluster.taking_in_ns()
     }
 
-    /// Where each partition stands.
+    /// The position and the last known end of each partition.
     #[must_use]
     pub fn progress(&self) -> Vec<Progress> {
         self.positions
@@ -471,8 +472,8 @@ impl Consumer {
             return Ok(());
         }
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionRequest>> = BTreeMap::new();
-        // Brokers fill a response in the order of the request, so who was served last goes to its
-        // end (KIP-74).
+        // Brokers fill a response in the order of the request, so the partitions that were served
+        // most recently go last (KIP-74).
         let mut positions: Vec<_> = self.positions.iter_mut().collect();
         positions.retain(|(_, position)| !position.is_fetched() && !position.fetching);
         positions.sort_by_key(|(_, position)| position.served);
@@ -484,7 +485,7 @@ impl Consumer {
                 continue;
             };
             if position.topic_id.is_some_and(|id| id != info.id) {
-                // Its group will take the partition away; or this metadata is old.
+                // Either the group will revoke the partition, or this metadata is outdated.
                 position.trouble(&"the topic was recreated", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
@@ -554,8 +555,8 @@ impl Consumer {
                     Ok(response) => self.take(&requested, response)?,
                     Err(error) => self.bear(Some(&requested), &error)?,
                 }
-                // The next fetch goes out before what came is read: it is sent once it is polled, by a
-                // task that may wait for this very thread.
+                // The next fetch is sent before the response is read. It has to be polled for that,
+                // and the yield lets the writer task run if it shares this thread.
                 self.begin_fetches()?;
                 self.early = self.events.next().now_or_never().flatten();
                 tokio::task::yield_now().await;
@@ -564,7 +565,7 @@ impl Consumer {
         }
     }
 
-    /// Goes on after an error that may pass, until the timeout.
+    /// Schedules a retry after a transient error. Fails on any other, or after `patience_ms`.
     fn bear(&mut self, requested: Option<&[PartitionRequest]>, error: &Error) -> Result<(), Error> {
         if !error.is_retriable() && !matches!(error.code(), Some(code) if fetch::may_pass(code)) {
             return Err(error.clone());
@@ -603,7 +604,7 @@ impl Consumer {
             let key = (part.topic.clone(), part.partition);
             let Some(position) = self.positions.get_mut(&key) else { continue };
             if part.offset != position.fetch_from {
-                // The reader has gone elsewhere since.
+                // The consumer has moved to another offset since the request.
                 continue;
             }
             match part.outcome {

@@ -34,8 +34,7 @@ impl OffsetQuery {
 
 /// The offset of each partition that `query` finds; [`Offset::NONE`] where it finds none.
 ///
-/// # Errors
-/// [`Error::Refused`] by a broker, those of asking one; errors that may pass are borne for
+/// # Errors [`Error::Refused`] by a broker, those of asking one; transient errors are retried for
 /// `request_timeout_ms`.
 pub async fn list_offsets(
     cluster: &Cluster,
@@ -51,7 +50,7 @@ pub async fn list_offsets(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
     pub offset: Offset,
-    /// It is the end of a read-only replica, so newer records may exist.
+    /// Whether the offset comes from a read-only replica, so that newer records may exist.
     pub is_provisional: bool,
 }
 
@@ -229,7 +228,7 @@ impl Lookup<'_> {
                 let mut found = look(OffsetQuery::At(time)).await?;
                 if found.values().any(|offset| offset.0 < 0) {
                     let ends = self.ends(partitions).await?;
-                    // The ends may have passed a record that arrived after the first look.
+                    // A record may have arrived between the first look-up and the ends.
                     found = look(OffsetQuery::At(time)).await?;
                     for (partition, offset) in &mut found {
                         if offset.0 < 0 {

@@ -1,4 +1,4 @@
-//! Where one partition of a consumer stands.
+//! A consumer's position and state in one partition.
 
 use crate::Error;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
@@ -8,19 +8,19 @@ use tokio::time::Instant;
 
 #[derive(Debug, Clone)]
 pub(super) struct Position {
-    /// The incarnation of the topic that is meant; none for whichever has the name.
+    /// The id that the topic must have, or `None` to read whichever topic has the name.
     pub(super) topic_id: Option<TopicId>,
     /// Offset of the next record to be handed out.
     pub(super) handed_out: Offset,
-    /// Epoch of the leader that took the last batch before it, if one was handed out.
+    /// The leader epoch of the batch before `handed_out`, if one was handed out.
     pub(super) leader_epoch: LeaderEpoch,
     /// Offset of the next fetch.
     pub(super) fetch_from: Offset,
     /// The epoch of the batch before `fetch_from`, if this consumer fetched it.
     pub(super) fetched_epoch: LeaderEpoch,
-    /// Nothing at or after this is wanted.
+    /// The offset at which reading stops.
     pub(super) stop_at: Option<Offset>,
-    /// What the last fetch told of the end.
+    /// The partition's end, as the last fetch reported it.
     pub(super) end_known: Option<Offset>,
     pub(super) fetching: bool,
     /// When a fetch last brought records.
@@ -56,12 +56,13 @@ impl Position {
         self.stop_at.is_some_and(|end| self.fetch_from >= end)
     }
 
+    /// Notes a successful fetch, which ends any run of errors.
     pub(super) fn fine(&mut self, end: Offset) {
         self.troubled_since = None;
         self.end_known = Some(end);
     }
 
-    /// Notes that something keeps the partition from being read, and gives up after a while.
+    /// Notes that the partition cannot be read now. Fails once that has lasted for `patience_ms`.
     pub(super) fn trouble(&mut self, what: &dyn Display, patience_ms: u64) -> Result<(), Error> {
         let timeout = Duration::from_millis(patience_ms);
         let since = *self.troubled_since.get_or_insert_with(Instant::now);

@@ -8,7 +8,7 @@ use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::sync::Arc;
 
-/// Clones share the bytes, and are read independently.
+/// One partition of a fetch response. Clones share the bytes, and are read independently.
 #[derive(Debug, Clone)]
 pub struct Slice {
     fetched: Fetched,
@@ -46,7 +46,8 @@ impl Slice {
         (self.position.handed_out, self.position.leader_epoch)
     }
 
-    /// Skips markers and aborted batches. An error ends the slice, and invalidates its position.
+    /// Returns the next batch, skipping markers and aborted batches. An error ends the slice, and
+    /// invalidates its position.
     pub fn next_batch(&mut self, decompressed_bytes_max: usize) -> Option<Result<Batch, Error>> {
         self.fetched.decompressed_bytes_max = decompressed_bytes_max;
         self.fetched.next_batch(&mut self.position)

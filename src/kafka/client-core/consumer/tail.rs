@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Small, because the records are only counted.
+/// The fetch sizes are small, because the records are only counted.
 const FETCH_BYTES: usize = 1024 * 1024;
 const PARTITION_BYTES: usize = 256 * 1024;
 
@@ -24,7 +24,7 @@ pub struct Search {
     window: Range<Offset>,
     /// How many records are wanted before the window's end.
     wanted: i64,
-    /// Records of the window that are known to be too early.
+    /// How many records at the start of the window are known to precede the wanted ones.
     surplus: i64,
 }
 
@@ -43,7 +43,7 @@ impl Search {
         Self { log_start, window: start..held.end, wanted, surplus: 0 }
     }
 
-    /// The result, if there is nothing to count: no record is wanted, or all that can be left.
+    /// The result, if no counting is needed: no record is wanted, or all that remain are.
     pub fn known(&self) -> Option<Offset> {
         if self.wanted <= 0 {
             return Some(self.window.end);
@@ -80,7 +80,8 @@ impl Search {
         self.known()
     }
 
-    /// Retention has overtaken the search. Returns whether that is news.
+    /// Moves the search up to a log start that retention has raised. Returns whether that changed
+    /// it.
     pub fn skip_to(&mut self, log_start: Offset) -> bool {
         if log_start <= self.log_start {
             return false;
@@ -101,7 +102,7 @@ pub(super) fn find<'a>(
         .into_iter()
         .map(|(partition, held)| (partition, Search::new(held, wanted)))
         .collect_tree();
-    // Boxed, because a consumer that resets its position comes back here.
+    // The future is boxed because it is recursive: a consumer's offset reset can call this.
     Box::pin(async move {
         let mut found = BTreeMap::new();
         let mut counts = BTreeMap::new();

@@ -7,7 +7,7 @@ use purlin_base::protocol::Str;
 use purlin_base::types::{Offset, TopicId};
 use std::sync::Arc;
 
-/// Its partitions change only within [`Self::reassigned`].
+/// A group member that only tracks its assignment, which changes only within [`Self::reassigned`].
 #[derive(Debug)]
 pub struct Assignee(GroupConsumer);
 
@@ -36,12 +36,13 @@ impl Assignee {
         held.collect()
     }
 
-    /// Follows the coordinator until partitions come or go. May be dropped and called again.
+    /// Waits until partitions are assigned or revoked. The future may be dropped and the call
+    /// repeated.
     pub fn reassigned(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         let this = &mut self.0;
         Box::pin(async move {
             let _waiting = Waiting::begin(&this.shared);
-            // Each step only adds or only removes.
+            // Each step only adds or only removes partitions, so their count shows any change.
             let count = this.held.len();
             while this.held.len() == count {
                 if this.follow()? || this.held.len() != count {
@@ -60,7 +61,7 @@ impl Assignee {
 
     /// Leaves the group.
     pub fn leave(self) -> BoxFuture<'static, ()> {
-        // Only a commit could fail.
+        // Only a commit can make `close` fail, and this member makes none.
         Box::pin(async { drop(self.0.close().await) })
     }
 }

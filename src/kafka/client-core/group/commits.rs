@@ -1,16 +1,16 @@
-//! Which offsets are done with, and which of them are committed: bookkeeping without I/O.
+//! Tracks which offsets the application has processed, and which are committed. It does no I/O.
 //!
 //! Invariants:
 //! - One commit is open at a time, so that an older one never overtakes a newer.
-//! - What this member has given up is in no commit any more, not even in one that is being repeated: others
-//!   may have gone further, and its new epoch would be good for it.
+//! - A partition that this member has given up is in no later commit, not even a retry. Its new
+//!   owner may have got further, and the coordinator would accept the older offset.
 
 use crate::Error;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How far a partition is done with.
+/// The offset up to which the application has processed a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mark {
     /// The topic's name.
@@ -26,25 +26,25 @@ pub(super) type Marks = BTreeMap<(TopicId, i32), Mark>;
 
 #[derive(Debug, Default)]
 pub(super) struct Commits {
-    /// What the coordinator has, as far as this member knows.
+    /// The committed offsets, as far as this member knows.
     committed: BTreeMap<(TopicId, i32), Offset>,
-    /// What it is to get.
+    /// The marks that are not committed yet.
     pending: Marks,
-    /// What the open commit has yet to tell it.
+    /// The marks of the commit in flight that the coordinator has not accepted yet.
     open: Marks,
-    /// Whether something was given up that the open commit was to have.
+    /// Whether a partition of the commit in flight was given up before it was accepted.
     is_partial: bool,
-    /// Commits are numbered: up to which they were asked for, begun, and ended.
+    /// Commits are numbered. These are the highest numbers that were requested, begun and ended.
     requested: u64,
     begun: u64,
     ended: u64,
-    /// What the last one came to.
+    /// The error of the last commit, if it failed.
     outcome: Option<Error>,
     next_ms: u64,
 }
 
 impl Commits {
-    /// Takes a partition on, with what the coordinator has of it.
+    /// Starts to track a newly assigned partition, with its committed offset.
     pub(super) fn take_on(&mut self, partition: (TopicId, i32), committed: Option<Offset>) {
         self.pending.remove(&partition);
         match committed {
@@ -53,7 +53,7 @@ impl Commits {
         };
     }
 
-    /// Notes that everything before the mark is done with.
+    /// Notes that everything before the mark is processed.
     pub(super) fn mark(&mut self, partition: (TopicId, i32), mark: Mark) {
         if self.committed.get(&partition) == Some(&mark.offset) {
             self.pending.remove(&partition);
@@ -62,7 +62,7 @@ impl Commits {
         }
     }
 
-    /// Whether a partition is done with up to `offset`.
+    /// Whether a partition is marked or committed at exactly `offset`.
     pub(super) fn is_marked(&self, partition: (TopicId, i32), offset: Offset) -> bool {
         let pending = self.pending.get(&partition).map(|mark| mark.offset);
         pending.or_else(|| self.committed.get(&partition).copied()) == Some(offset)
@@ -76,19 +76,19 @@ impl Commits {
         self.open.retain(|partition, _| !partitions.contains(partition));
     }
 
-    /// Asks for a commit of all that is marked by now; gives its number.
+    /// Requests a commit of all marks so far, and returns its number.
     pub(super) fn request(&mut self) -> u64 {
         self.requested = self.begun + 1;
         self.requested
     }
 
-    /// What the commit of this number came to, once it has ended.
+    /// The outcome of the latest commit, once the one with this number has ended.
     pub(super) fn outcome(&self, number: u64) -> Option<Result<(), Error>> {
         (self.ended >= number).then(|| self.outcome.clone().map_or(Ok(()), Err))
     }
 
-    /// When [`Self::begin`] should be asked again; none while a commit is open, or for lack of any
-    /// reason.
+    /// When [`Self::begin`] should be called again. `None` while a commit is in flight, or none is
+    /// due.
     pub(super) fn due_ms(&self, interval_ms: Option<u64>) -> Option<u64> {
         if self.begun > self.ended {
             return None;
@@ -111,17 +111,17 @@ impl Commits {
         true
     }
 
-    /// What the open commit has yet to tell the coordinator.
+    /// The marks of the commit in flight that the coordinator has not accepted yet.
     pub(super) fn open(&self) -> &Marks {
         &self.open
     }
 
-    /// Whether the open commit told less than it was to: others have the rest by now.
+    /// Whether the commit in flight has lost partitions to other members.
     pub(super) fn is_partial(&self) -> bool {
         self.is_partial
     }
 
-    /// Notes that the coordinator has a partition of the open commit.
+    /// Notes that the coordinator has accepted a partition of the commit in flight.
     pub(super) fn taken(&mut self, partition: (TopicId, i32)) {
         let Some(mark) = self.open.remove(&partition) else { return };
         // Further marks may have come meanwhile.
@@ -131,7 +131,7 @@ impl Commits {
         self.committed.insert(partition, mark.offset);
     }
 
-    /// Notes what came of the open commit.
+    /// Records the outcome of the commit in flight.
     pub(super) fn end(&mut self, outcome: Result<(), Error>) {
         self.ended = self.begun;
         self.open.clear();

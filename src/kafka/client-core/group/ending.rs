@@ -1,7 +1,8 @@
-//! When a group has read all that there was: the share of this member is not all of it.
+//! Decides when the whole group, and not only this member, has read its topics to the end.
 //!
-//! A member that vanished keeps its partitions until its session ends. Whoever is to read to the end
-//! waits for them, or for the commits of the others, and says what nobody has read.
+//! A member that vanished keeps its partitions until its session ends. A member with `exit_at_end`
+//! waits until it gets those partitions or others commit them, and otherwise reports what is
+//! unread.
 
 use super::GroupOptions;
 use super::offsets::{self, TopicIdPartition};
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 /// the partitions of a vanished member to others.
 const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
 
-/// Between two looks at what the others have committed.
+/// The time between two checks of what the other members have committed.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
@@ -41,7 +42,7 @@ struct Reach {
 }
 
 impl Ending {
-    /// At the ends that the partitions have now.
+    /// Records the current end of every partition of the subscribed topics.
     pub(super) async fn at_ends_of(
         cluster: &Arc<Cluster>,
         options: &GroupOptions,
@@ -68,13 +69,13 @@ impl Ending {
         Ok(Self { open, looked: None, moved: Instant::now() })
     }
 
-    /// Where to stop in a partition. One that is not known was made since: none of it is wanted.
+    /// The offset at which to stop in a partition. It is zero for one that was created since.
     pub(super) fn end_of(&self, topic_partition: &TopicIdPartition) -> Option<Offset> {
         let reach = self.open.get(&(topic_partition.topic.clone(), topic_partition.partition));
         Some(reach.map_or(Offset::ZERO, |reach| reach.end))
     }
 
-    /// This member has read a partition so far, and has it no more.
+    /// Notes that the group has read a partition up to `offset`.
     pub(super) fn has_read(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         if let Some(reach) = self.open.get_mut(&(topic.clone(), partition))
             && offset > reach.read
@@ -84,8 +85,8 @@ impl Ending {
         }
     }
 
-    /// Whether all was read, by this member or by others. To be asked when this member has read all
-    /// that it has.
+    /// Whether all was read, by this member or by others. Call it once this member has read all its
+    /// own partitions.
     ///
     /// # Errors
     /// [`Error::Unread`] when others hold partitions and do not go on.

@@ -2,11 +2,11 @@
 //! in, heartbeats come out.
 //!
 //! Invariants:
-//! - One heartbeat is open at a time. After one whose response is lost, the next says everything
+//! - One heartbeat is open at a time. After one whose response is lost, the next sends all fields
 //!   again.
 //! - What the application holds is reported to the coordinator only once it is so: a partition
 //!   counts as given up when [`Member::holds`] leaves it out, never before.
-//! - A member that was thrown out joins again only when its application has dropped all it held.
+//! - A member that was fenced joins again only when its application has dropped all it held.
 //!
 //! The state machine never reads a clock or does I/O.
 
@@ -23,18 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Partitions of topics by id.
 pub(super) type Assignment = BTreeSet<(TopicId, i32)>;
 
-/// Between heartbeats until the coordinator has said how often it wants them.
+/// The time between heartbeats, until the coordinator sets its own.
 const INTERVAL_MS_DEFAULT: u64 = 3_000;
 
-/// The first wait after a heartbeat that failed; doubles up to the second.
+/// The first wait after a failed heartbeat. It doubles up to `RETRY_MS_MAX`.
 const RETRY_MS: u64 = 50;
 const RETRY_MS_MAX: u64 = 1_000;
 
-/// Epochs that are requests: to join, and to leave.
+/// The special member epochs with which a heartbeat asks to join or to leave.
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
-/// What a member wants of its group.
+/// A member's subscription and timeouts.
 #[derive(Debug, Clone)]
 pub(super) struct MemberConfig {
     pub(super) group: Str,
@@ -42,23 +42,23 @@ pub(super) struct MemberConfig {
     pub(super) topics: Vec<String>,
     /// Topics by a pattern.
     pub(super) pattern: Option<String>,
-    /// How long the application may be silent before the member leaves; also how long it may take
-    /// to give partitions up.
+    /// How long the application may go without polling before the member leaves. It is also the
+    /// rebalance timeout.
     pub(super) poll_interval_ms_max: u64,
     /// How long the coordinator may be away before that is an error.
     pub(super) patience_ms: u64,
 }
 
-/// Where the member stands, for its application.
+/// What the application has to do about its assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MemberStatus {
     /// Nothing to change.
     Waiting,
     /// These partitions are to be held, and no others.
     Wanted(Assignment),
-    /// All that is held belongs to others by now.
+    /// The member has lost all its partitions, and the application must drop them.
     Lost,
-    /// The group wants no such member.
+    /// The member has failed permanently, with this error.
     Refused(Error),
 }
 
@@ -66,7 +66,8 @@ pub(super) enum MemberStatus {
 enum Stage {
     Joining,
     Joined,
-    /// Says good-bye; and perhaps joins again, because its application had only been silent.
+    /// The member is leaving. Unless `for_good`, its application only polled too late, and it joins
+    /// again.
     Leaving {
         for_good: bool,
     },
@@ -77,7 +78,7 @@ enum Stage {
 /// A heartbeat that waits for its response.
 #[derive(Debug)]
 struct Open {
-    /// What it tells of what the application holds.
+    /// The partitions that it reports as held.
     reports: Assignment,
     leaves: bool,
 }
@@ -92,9 +93,9 @@ pub(super) struct Member {
     target: Option<Assignment>,
     /// What the application holds.
     held: Assignment,
-    /// The application has to drop all that it holds.
+    /// Whether the application has to drop all its partitions.
     lost: bool,
-    /// What the coordinator knows of `held`; none when everything has to be said again.
+    /// The last `held` that the coordinator accepted. `None` makes the next heartbeat a full one.
     reported: Option<Assignment>,
     open: Option<Open>,
     interval_ms: u64,
@@ -142,29 +143,29 @@ impl Member {
         }
     }
 
-    /// Whether there is nothing left to say, ever.
+    /// Whether the member has left or was refused, and sends no more heartbeats.
     pub(super) fn is_out(&self) -> bool {
         matches!(self.stage, Stage::Left | Stage::Refused(_)) && self.open.is_none()
     }
 
-    /// Whether the coordinator is being told what the application held a moment ago. By that it may give
-    /// others what the application does not hold yet.
+    /// Whether a heartbeat is in flight. The coordinator may give away any partition that it does
+    /// not list, so the application must not take on new ones meanwhile.
     pub(super) fn is_reporting(&self) -> bool {
         self.open.is_some()
     }
 
-    /// What the application holds by now.
+    /// Sets the partitions that the application holds now.
     pub(super) fn holds(&mut self, held: Assignment) {
         self.held = held;
     }
 
-    /// The application has dropped all that it held.
+    /// Notes that the application has dropped all its partitions.
     pub(super) fn dropped(&mut self) {
         self.held.clear();
         self.lost = false;
     }
 
-    /// The application waits for records (`None`), or is busy since some time.
+    /// Notes since when the application has been busy, or with `None` that it waits for records.
     pub(super) fn silent_since(&mut self, since_ms: Option<u64>) {
         self.silent_since_ms = since_ms;
     }
@@ -202,11 +203,12 @@ impl Member {
         self.reported.as_ref() != Some(&self.held)
     }
 
-    /// The heartbeat that is due, if one is; its response, or that there is none, must follow.
+    /// Returns the heartbeat that is due, if any. The caller must then report its response or
+    /// failure.
     pub(super) fn heartbeat(&mut self, now_ms: u64) -> Option<ConsumerGroupHeartbeatRequest> {
         if matches!(self.stage, Stage::Joining | Stage::Joined) && now_ms >= self.silence_ends_ms()
         {
-            // Others can do what the application does not get to.
+            // The application has not polled in time, so its partitions go to other members.
             self.lost = true;
             self.silent_since_ms = None;
             self.stage = match self.stage {
@@ -254,7 +256,7 @@ impl Member {
         let error = Error::refused(what, code, response.error_message.as_deref());
         match (&self.stage, code) {
             (Stage::Left | Stage::Refused(_), _) => {}
-            // The response to what was said before the good-bye counts no more.
+            // The response to a heartbeat from before the leave is ignored.
             (Stage::Leaving { .. }, _) if !open.leaves => {}
             (_, code) if code.is_retriable() => self.failed(now_ms, error),
             (Stage::Leaving { for_good: true }, _) => self.stage = Stage::Left,
@@ -280,7 +282,7 @@ impl Member {
     /// Notes that the open heartbeat got no response of the coordinator.
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
         self.open = None;
-        // Whether it was heard is unknown.
+        // The coordinator may not have received it, so the next heartbeat is a full one.
         self.reported = None;
         self.not_before_ms = now_ms + self.backoff.step().as_millis() as u64;
         let since = *self.failing_since_ms.get_or_insert(now_ms);

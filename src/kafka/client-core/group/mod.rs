@@ -1,5 +1,5 @@
-//! Reading topics together with the other members of a group (KIP-848): the coordinator shares the
-//! partitions out, and keeps how far each was read.
+//! Reading topics together with the other members of a group (KIP-848): the coordinator assigns the
+//! partitions, and stores their committed offsets.
 //!
 //! Heartbeats and commits go on in tasks of their own while the application works with what it read.
 //!
@@ -43,7 +43,7 @@ use std::time::Duration;
 use tasks::Shared;
 use tokio::time::Instant;
 
-/// Between two attempts to find out where to begin.
+/// The pause between two attempts to find the start offsets of new partitions.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Settings of a member.
@@ -55,8 +55,8 @@ pub struct GroupOptions {
     pub topics: Vec<String>,
     /// More topics: all whose whole name matches this pattern, in RE2's syntax.
     pub pattern: Option<String>,
-    /// How often to commit what is done with; then also when partitions are given up and at the
-    /// end. None leaves it to [`GroupConsumer::commit`].
+    /// How often to commit processed offsets. They are then also committed when partitions are
+    /// revoked, and on closing. `None` leaves commits to [`GroupConsumer::commit`].
     pub commit_interval_ms: Option<u64>,
     /// How long the application may take between two calls of [`GroupConsumer::next`] before its
     /// partitions go to others (Kafka's `max.poll.interval.ms`).
@@ -93,11 +93,12 @@ pub enum Next {
     /// Partitions of which records were handed out are about to go to other members: the last
     /// chance to finish those records, and to say so. The next call gives the partitions up.
     Revoking,
-    /// Nothing: all was read up to where it ended when the member joined.
+    /// The group has read everything up to the ends that the partitions had when this member
+    /// joined.
     End,
 }
 
-/// What a member has at this moment.
+/// A member's current identity and positions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     /// The member's id.
@@ -108,25 +109,26 @@ pub struct Membership {
     pub positions: BTreeMap<(String, i32), Offset>,
 }
 
-/// A member of a group. Dropped without [`Self::close`], it is missed only when its session ends.
+/// A member of a group. If it is dropped without [`Self::close`], it keeps its partitions until its
+/// session expires.
 pub struct GroupConsumer {
     options: GroupOptions,
     coordinator: Arc<Coordinator>,
     consumer: Consumer,
     shared: Arc<Shared>,
-    /// What is held, with the topics' names.
+    /// The partitions that this member holds, with their topics' names.
     held: BTreeMap<(TopicId, i32), Arc<str>>,
-    /// Partitions that go once a commit has ended.
+    /// The number of a commit, and the partitions that are released once it has ended.
     going: Option<(u64, Assignment)>,
-    /// Whether the application knows that partitions are about to go.
+    /// Whether the application was told that partitions are about to be revoked.
     warned: bool,
-    /// Finds out where to begin in partitions that come.
+    /// The running look-up of the start offsets of newly assigned partitions.
     starting: Option<Starting>,
-    /// Since when that fails.
+    /// Since when that look-up has been failing.
     troubled_since: Option<Instant>,
     /// The first offset handed out since [`Self::done`], by partition.
     in_progress: BTreeMap<(Arc<str>, i32), Offset>,
-    /// Whether such a partition was given up, so that its next owner reads those records again.
+    /// Whether a partition in `in_progress` was given up, so that its records will be read again.
     has_lost_progress: bool,
     ending: Option<Ending>,
     extent: Extent,
@@ -145,7 +147,7 @@ impl std::fmt::Debug for GroupConsumer {
 
 type Starting = BoxFuture<'static, Result<Vec<Start>, Error>>;
 
-/// Waits for what `starting` finds, if it looks for anything.
+/// Waits for the result of `starting`, or forever if no look-up runs.
 async fn found(starting: &mut Option<Starting>) -> Result<Vec<Start>, Error> {
     let Some(looking) = starting else { return std::future::pending().await };
     let found = looking.await;
@@ -262,8 +264,8 @@ impl GroupConsumer {
         }
     }
 
-    /// What this member has; nothing while it is in no group, or has yet to learn that others have what
-    /// was its own.
+    /// The member's identity and positions. `None` while it is not in the group, or has lost its
+    /// partitions and not dropped them yet.
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
         let state = self.shared.lock();
@@ -280,12 +282,12 @@ impl GroupConsumer {
         Some(Membership { member: member.to_string(), epoch, positions })
     }
 
-    /// Goes on at `offset` in a partition that this member has, whatever was read of it.
+    /// Continues at `offset` in a partition that this member holds.
     pub fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         self.consumer.seek(topic, partition, offset);
     }
 
-    /// Commits all that is done with, and waits until the coordinator has it.
+    /// Commits all processed offsets, and waits until the coordinator has it.
     ///
     /// # Errors
     /// [`Error::Refused`] when the partitions belong to others by now, and those of reaching the
@@ -301,11 +303,12 @@ impl GroupConsumer {
         }
     }
 
-    /// Leaves the group, so that others get the partitions at once; before that, with an interval to
-    /// commit, commits all that is done with. Ends after [`limits::CLIENT_LEAVE_MS_MAX`] at the latest.
+    /// Leaves the group, so that others get the partitions at once; with a commit interval, it
+    /// first commits all processed offsets. Ends after [`limits::CLIENT_LEAVE_MS_MAX`] at the
+    /// latest.
     ///
-    /// # Errors
-    /// Those of [`Self::commit`]. That nobody heard the good-bye is none: the session will end.
+    /// # Errors Those of [`Self::commit`]. A failure to notify the coordinator is not an error,
+    /// since the session will expire.
     pub async fn close(mut self) -> Result<(), Error> {
         let deadline = Instant::now() + Duration::from_millis(limits::CLIENT_LEAVE_MS_MAX);
         let joined = self.shared.lock().member.identity().is_some();
@@ -336,7 +339,7 @@ impl GroupConsumer {
         committed
     }
 
-    /// Whether nothing is about to change in what this member has.
+    /// Whether this member holds exactly its target assignment, with no change under way.
     fn is_settled(&self) -> bool {
         self.going.is_none()
             && self.starting.is_none()
@@ -346,8 +349,8 @@ impl GroupConsumer {
             }
     }
 
-    /// Does what the group's coordinator wants, as far as that can be done at once. Gives whether the
-    /// application has to be told first that partitions go.
+    /// Moves towards the target assignment, as far as that needs no waiting. Returns whether the
+    /// application must first be told that partitions are being revoked.
     fn follow(&mut self) -> Result<bool, Error> {
         let status = self.shared.lock().member.status();
         let wanted = match status {
@@ -387,7 +390,7 @@ impl GroupConsumer {
         position.is_some_and(|(offset, _)| !state.commits.is_marked(partition, offset))
     }
 
-    /// All that was held belongs to others by now.
+    /// Drops all partitions without a commit, because other members own them by now.
     fn drop_all(&mut self) {
         let all: Assignment = self.held.keys().copied().collect_tree();
         self.stop_reading(&all);
@@ -414,7 +417,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Begins to give partitions up: they go once what is done with is committed.
+    /// Begins to give partitions up. They are released once their processed offsets are committed.
     fn let_go(&mut self, leaving: Assignment) {
         self.stop_reading(&leaving);
         self.warned = false;
@@ -447,7 +450,7 @@ impl GroupConsumer {
         self.shared.member_woken.notify_one();
     }
 
-    /// Begins to find out where to begin in partitions.
+    /// Starts the look-up of the start offsets of newly assigned partitions.
     fn look_up(&mut self, coming: Assignment) {
         let Some(identity) = self.shared.lock().member.identity() else { return };
         let manner = Manner {
@@ -492,7 +495,7 @@ impl GroupConsumer {
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
-        // Said before it is so: a heartbeat in between must not leave them out.
+        // The partitions are reported first, so that a heartbeat in between cannot leave them out.
         let new = starts.iter().map(partition);
         state.member.holds(self.held.keys().copied().chain(new).collect_tree());
         drop(state);
@@ -505,7 +508,7 @@ impl GroupConsumer {
             let mut state = self.shared.lock();
             state.commits.take_on(partition, committed.then_some(offset));
             if !committed && self.options.commit_interval_ms.is_some() {
-                // Whoever has the partition next begins there too, not where its end is by then.
+                // The start is committed, so that the next owner does not begin at a later end.
                 let leader_epoch = LeaderEpoch::NONE;
                 state
                     .commits

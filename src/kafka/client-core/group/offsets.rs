@@ -1,4 +1,4 @@
-//! Committed offsets on the wire: what a group has, and what it is to have.
+//! Reads and commits a group's offsets (OffsetFetch and OffsetCommit).
 
 use crate::coordinator::Coordinator;
 use crate::{Error, requests};
@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Versions that name topics: the first that takes several groups, to the last before topic ids.
+/// The versions of OffsetFetch that take several groups, and name topics instead of using ids.
 const FETCH_BY_NAME: RangeInclusive<i16> = 8..=9;
 const FETCH: RangeInclusive<i16> = 8..=10;
 const COMMIT_BY_NAME_MAX: i16 = 9;
@@ -29,18 +29,18 @@ pub(crate) struct TopicIdPartition {
     pub(crate) partition: i32,
 }
 
-/// Where a group has come to in a partition.
+/// A group's committed offset in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
     /// The next offset to be read.
     pub offset: Offset,
     /// Epoch of the leader that took the record before it, or [`LeaderEpoch::NONE`].
     pub leader_epoch: LeaderEpoch,
-    /// What the client left with it.
+    /// The metadata string that was committed with it.
     pub metadata: Option<String>,
 }
 
-/// What a group has committed of a partition, nothing if nothing, or why that is not known.
+/// A partition with its committed offset, `None` if it has none, or the error code.
 pub(crate) type Found = (TopicIdPartition, Result<Option<Committed>, ErrorCode>);
 
 /// Reads committed offsets: of these partitions, or of all that have any. `member` is who asks, if it
@@ -156,7 +156,7 @@ fn topics_to_fetch(topic_partitions: &[TopicIdPartition]) -> Vec<OffsetFetchGrou
     topics
 }
 
-/// A commit from outside the group. Each row ends with the metadata to store.
+/// Builds a commit from outside the group. Each row ends with the metadata to store.
 pub fn commit_request<'a>(
     coordinator: &Coordinator,
     rows: impl Iterator<Item = (&'a str, TopicId, i32, Offset, LeaderEpoch, &'a str)>,
@@ -187,7 +187,7 @@ pub fn first_error(response: &OffsetCommitResponse) -> ErrorCode {
     rows.map(|row| row.error_code).find(|code| code.is_err()).unwrap_or(ErrorCode::None)
 }
 
-/// Commits offsets, once. Gives what the coordinator says of each partition.
+/// Sends one commit without retries, and returns each partition's error code.
 pub(crate) async fn commit(
     coordinator: &Coordinator,
     member: Option<Identity>,

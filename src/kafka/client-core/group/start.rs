@@ -1,4 +1,4 @@
-//! Where a member begins in partitions that it takes on.
+//! Finds the offsets at which a member starts in newly assigned partitions.
 
 use super::member::Assignment;
 use super::offsets::{self, Identity, TopicIdPartition};
@@ -24,7 +24,7 @@ pub(super) struct Start {
 #[derive(Debug, Clone)]
 pub(super) struct Manner {
     pub(super) reset: Option<StartAt>,
-    /// What there was when the member joined.
+    /// The partition counts when the member joined.
     pub(super) extent: Extent,
     pub(super) isolation: Isolation,
     /// The topics that the member knows by name; none when it has a pattern.
@@ -33,8 +33,8 @@ pub(super) struct Manner {
 
 /// How many partitions each topic had when a member joined.
 ///
-/// Whoever wants what is written from then on wants all of a partition that was made since: its end
-/// would skip what came before the group heard of it.
+/// A partition that was created later is read from its start, even with `StartAt::Latest`. Its end
+/// would skip the records written before the group learned of it.
 pub(super) type Extent = Arc<BTreeMap<TopicId, usize>>;
 
 /// Where to begin in a partition that nothing was committed of.
@@ -99,14 +99,14 @@ pub(super) async fn find(
     Ok(starts)
 }
 
-/// Whether trying again can help.
+/// Whether the error is transient, so that trying again can help.
 pub(super) fn is_passing(error: &Error) -> bool {
     let stale = [ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId];
     error.is_retriable()
         || error.code().is_some_and(|code| stale.contains(&code) || fetch::may_pass(code))
 }
 
-/// The names of topics by id, from metadata that is asked for anew when it lacks one.
+/// Adds the topics' names to the partitions, and refreshes the metadata if it lacks one.
 async fn topic_partitions(
     cluster: &Cluster,
     partitions: &Assignment,

@@ -1,4 +1,4 @@
-//! What goes on while the application is busy: heartbeats, and commits.
+//! A member's background tasks, which send heartbeats and commits while the application is busy.
 
 use super::commits::{Commits, Mark};
 use super::member::Member;
@@ -64,7 +64,7 @@ impl Shared {
 
     async fn sleep_until(&self, due_ms: Option<u64>) {
         match due_ms {
-            // One more, as the clock's milliseconds are rounded down.
+            // The extra millisecond makes up for `now_ms` rounding down.
             Some(due_ms) => {
                 tokio::time::sleep_until(self.begun + Duration::from_millis(due_ms + 1)).await;
             }
@@ -198,7 +198,8 @@ fn on_wire(
     (topic_partition, mark.offset, mark.leader_epoch)
 }
 
-/// Takes out what is committed, and what belongs to topics that are gone. Gives an error that is left.
+/// Removes from the commit in flight the partitions that were accepted, or whose topic is gone.
+/// Returns an error code if any partition remains.
 async fn take_responses(
     shared: &Shared,
     coordinator: &Coordinator,

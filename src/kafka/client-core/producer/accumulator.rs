@@ -1,4 +1,4 @@
-//! The batches of a producer, per partition: open, waiting, under way.
+//! Holds a producer's batches for each partition, from their first record until they complete.
 //!
 //! Invariants:
 //! - The batches of a partition have ascending numbers; they wait in that order, and a batch that
@@ -31,7 +31,7 @@ pub(super) struct Accumulator {
     pub(super) state: Mutex<State>,
     /// Wakes the sender.
     pub(super) work: Notify,
-    /// Wakes those that flush.
+    /// Wakes the callers of `flush`.
     done: Notify,
     memory: Arc<Semaphore>,
     starving: AtomicUsize,
@@ -40,14 +40,13 @@ pub(super) struct Accumulator {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) topics: HashMap<Arc<str>, TopicQueue>,
-    /// Numbers of the batches that are neither acknowledged nor given up, and in how many parts
-    /// they are.
+    /// The batches that are neither acknowledged nor failed: each number, with its count of parts.
     unresolved: BTreeMap<u64, usize>,
     batch_next: u64,
     flushing: usize,
     pub(super) closed: bool,
     pub(super) totals: Totals,
-    /// What partitions that have no producer id take next.
+    /// The producer id for partitions that have none yet.
     pub(super) identity: Option<Identity>,
     /// Stays empty without a [`Session`].
     pub(super) transaction: Transaction,
@@ -64,7 +63,8 @@ pub(crate) struct Identity {
 pub(super) struct TopicQueue {
     pub(super) id: TopicId,
     pub(super) partitions: Vec<PartitionQueue>,
-    /// Where records without a key go, until so many bytes went there as fill a batch.
+    /// The partition for records without a key. It changes once it has got a batch's worth of
+    /// bytes.
     sticky: usize,
     sticky_bytes: usize,
 }
@@ -72,13 +72,14 @@ pub(super) struct TopicQueue {
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     pub(super) waiting: VecDeque<Batch>,
-    /// The batches under way.
+    /// The batches in flight.
     pub(super) under_way: BTreeSet<Order>,
-    /// Whether the one under way was sent before, so that nothing may follow it yet.
+    /// Whether the batch in flight is a retry, so that no other may follow it yet.
     pub(super) alone: bool,
     pub(super) identity: Option<Identity>,
-    /// Under which producer id the partition has stored something. Brokers take any first sequence of an id
-    /// that they do not know, so a second batch could overtake a first that was refused (KAFKA-14359).
+    /// The producer id under which the partition last stored a batch. Brokers take any first
+    /// sequence of an id that they do not know, so a second batch could overtake a first that was
+    /// refused (KAFKA-14359).
     pub(super) known_as: Option<Identity>,
     pub(super) sequence_next: Sequence,
     /// Size of the newest batch: the next one is likely to become as large.
@@ -121,7 +122,7 @@ impl Accumulator {
         self.lock().topics.contains_key(topic)
     }
 
-    /// Takes a topic's id and number of partitions in.
+    /// Records a topic's id and number of partitions.
     pub(super) fn learn(&self, topic: &TopicInfo) {
         let mut state = self.lock();
         let queue = state.topics.entry(Arc::from(topic.name.as_str())).or_insert_with(|| {
@@ -182,7 +183,7 @@ impl Accumulator {
         Ok(delivery)
     }
 
-    /// Whether batches go without lingering.
+    /// Whether batches are sent without waiting for `linger_ms`.
     pub(super) fn hurries(&self, state: &State) -> bool {
         state.flushing > 0 || state.closed || self.starving.load(Ordering::Relaxed) > 0
     }
@@ -237,7 +238,7 @@ impl Accumulator {
         self.lock().unresolved.is_empty()
     }
 
-    /// Ends a batch: tells its deliveries, counts it, gives its memory back.
+    /// Completes a batch: notifies its deliveries, updates the totals, and releases its memory.
     pub(super) fn resolve(
         &self,
         state: &mut State,
@@ -317,7 +318,7 @@ impl TopicQueue {
 }
 
 impl PartitionQueue {
-    /// Puts a batch back that is to be sent again, at its position.
+    /// Puts a batch that has to be sent again back into the queue, in its original order.
     pub(super) fn put_back(&mut self, batch: Batch) {
         let index = self.waiting.iter().position(|other| other.order() > batch.order());
         self.waiting.insert(index.unwrap_or(self.waiting.len()), batch);
@@ -329,7 +330,7 @@ impl PartitionQueue {
             || self.waiting.front().is_some_and(|front| front.order() < batch.order())
     }
 
-    /// The next sequence for a batch of so many records.
+    /// Assigns the next sequence numbers to a batch of `count` records.
     pub(super) fn stamp(&mut self, identity: Identity, count: u32) -> Stamp {
         if self.identity != Some(identity) {
             self.identity = Some(identity);

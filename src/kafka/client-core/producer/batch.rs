@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// it was split.
 pub(super) type Order = (u64, u32);
 
-/// Under which producer id and sequence a batch goes.
+/// The producer id, epoch and first sequence number of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) identity: Identity,
@@ -27,11 +27,11 @@ pub(super) struct Stamp {
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) number: u64,
-    /// Where its records begin in the batch that the deliveries were given for.
+    /// The index of its first record in the original batch, which is not 0 only after a split.
     pub(super) first_index: u32,
     pub(super) created: Instant,
     pub(super) outcome: Arc<Outcome>,
-    /// Permits to give back.
+    /// The bytes of the producer's buffer that the batch holds.
     pub(super) memory: usize,
     pub(super) attempts: u32,
     pub(super) stamp: Option<Stamp>,
@@ -46,7 +46,7 @@ pub(super) struct Batch {
 enum Records {
     Open(BatchBuilder),
     Closed(BatchBuilder),
-    /// Packed, with the stamp that is written in it.
+    /// The encoded batch, and the stamp that its header has.
     Packed(Bytes, Option<Stamp>),
 }
 
@@ -77,7 +77,7 @@ impl Batch {
         matches!(self.records, Records::Open(_))
     }
 
-    /// Whether a record of so many bytes still belongs in it.
+    /// Whether the batch has room for a record of `record_bytes`. An empty batch always has.
     pub(super) fn fits(&self, record_bytes: usize, batch_bytes: usize) -> bool {
         self.count == 0 || self.bytes() + record_bytes <= batch_bytes
     }
@@ -115,7 +115,7 @@ impl Batch {
         self.count
     }
 
-    /// Bytes as far as known: before packing a bound from above.
+    /// The batch's size, which is an upper bound until it is packed.
     pub(super) fn bytes(&self) -> usize {
         match &self.records {
             Records::Open(builder) | Records::Closed(builder) => builder.estimated_bytes(),
@@ -144,8 +144,7 @@ impl Batch {
 
     /// Two batches of half the records each, with the sequences of the whole.
     ///
-    /// # Errors
-    /// The batch as it was, when it has one record alone, and what to tell about it.
+    /// # Errors Returns the batch with the error to report if it has only one record.
     pub(super) fn split(mut self) -> Result<(Self, Self), Box<(Self, Error)>> {
         let bytes = self.pack();
         let records = BatchHeader::parse(&bytes).and_then(|header| {

@@ -5,7 +5,7 @@
 //! broker stores each batch once and in order, however often it is sent (KIP-98).
 //!
 //! Without idempotence a retry may store a batch twice, and with more than one open request it may
-//! come after its successor; that is the protocol's nature, not a choice made here.
+//! come after its successor; the protocol cannot prevent that.
 
 mod accumulator;
 mod batch;
@@ -63,19 +63,19 @@ pub struct ProducerOptions {
     pub acks: Acks,
     /// Whether each record is stored once. Needs `acks=all`, and at most five open requests.
     pub idempotence: bool,
-    /// How the records of a batch are packed.
+    /// The compression of batches.
     pub compression: Compression,
     /// How long a batch that is not full waits for more.
     pub linger_ms: u64,
-    /// When a batch is full, before it is packed.
+    /// The size at which a batch is full, before compression.
     pub batch_bytes: usize,
-    /// How much is held before `send` waits.
+    /// The bytes that are buffered before `send` waits.
     pub buffer_bytes: usize,
     /// Requests that are open at once, per broker.
     pub in_flight_max: usize,
     /// How long a broker may take for one request.
     pub request_timeout_ms: u64,
-    /// From `send` to the last attempt.
+    /// The time limit for a record, from `send` to its last attempt.
     pub delivery_timeout_ms: u64,
     /// How records find their partition.
     pub partitioner: Partitioner,
@@ -132,14 +132,14 @@ impl ProducerRecord {
         }
     }
 
-    /// Bytes that the record takes in a batch before packing: a bound from above.
+    /// An upper bound on the bytes that the record takes in a batch, before compression.
     #[must_use]
     pub fn bytes_max(&self) -> usize {
         records::record_bytes(self.key.as_deref(), self.value.as_deref(), &self.headers)
     }
 }
 
-/// What became of all records so far.
+/// The delivery counts of a producer since its start.
 #[derive(Debug, Clone, Default)]
 pub struct Totals {
     /// Records that were acknowledged (with `acks=0`: sent).
@@ -152,8 +152,7 @@ pub struct Totals {
     pub batch_bytes: u64,
     /// Attempts beyond the first, of any batch.
     pub retries: u64,
-    /// Nanoseconds that it took to pack batches. One task does that, while others wait for
-    /// capacity.
+    /// The nanoseconds spent encoding and compressing batches, which a single task does.
     pub packing_ns: u64,
     /// Why the first of the failed records was given up.
     pub first_error: Option<Error>,
@@ -195,8 +194,8 @@ impl Producer {
         Self { accumulator, cluster, memory }
     }
 
-    /// Takes a record. Waits while the buffer is full. The result says what becomes of it; it may
-    /// be dropped.
+    /// Queues a record, and waits while the buffer is full. The returned delivery reports its
+    /// outcome, and may be dropped.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`], [`Error::UnknownPartition`], [`Error::RecordTooLarge`],
@@ -225,17 +224,17 @@ impl Producer {
             }
         };
         let delivery = self.accumulator.append(record, bytes)?;
-        // Given back when the batch is done.
+        // `Accumulator::resolve` returns the permits when the batch is done.
         permit.forget();
         Ok(delivery)
     }
 
-    /// Waits until all that was taken before is acknowledged or given up.
+    /// Waits until every record that was queued before is acknowledged or has failed.
     pub async fn flush(&self) {
         self.accumulator.flush().await;
     }
 
-    /// What became of all records so far.
+    /// The delivery counts so far.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.accumulator.totals()

@@ -1,4 +1,4 @@
-//! What becomes of the records of one batch.
+//! Reports the outcome of a batch to the senders of its records.
 
 use crate::Error;
 use purlin_base::types::{Offset, TimestampMs};
@@ -12,11 +12,11 @@ pub struct Acknowledged {
     pub partition: i32,
     /// The offset; [`Offset::NONE`] with `acks=0`, and where a broker no longer knows it.
     pub offset: Offset,
-    /// The leader's time, where the topic asks for that.
+    /// The leader's timestamp, if the topic uses `LogAppendTime`.
     pub append_time: Option<TimestampMs>,
 }
 
-/// The future of one record.
+/// A handle for the outcome of one record.
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub(super) outcome: Arc<Outcome>,
@@ -40,7 +40,7 @@ impl Delivery {
         }
     }
 
-    /// What is known at this moment.
+    /// The record's outcome, or `None` if it is still pending.
     #[must_use]
     pub fn now(&self) -> Option<Result<Acknowledged, Error>> {
         let parts = self.outcome.parts.lock().expect("invariant: nothing panics under this lock");
@@ -68,7 +68,7 @@ pub(super) struct Outcome {
 struct Part {
     first: u32,
     count: u32,
-    /// Of the first record.
+    /// The result of the part's first record.
     result: Result<Acknowledged, Error>,
 }
 

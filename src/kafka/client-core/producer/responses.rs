@@ -1,5 +1,5 @@
-//! What a produce response means for each batch: done, again, in two halves, under a new producer
-//! id, or never.
+//! Handles a Produce response for each of its batches: completes it, retries it, splits it, resends
+//! it under a new producer id, or fails it.
 
 use super::accumulator::State;
 use super::outcome::Acknowledged;
@@ -21,15 +21,15 @@ enum BatchOutcome {
         base_offset: Offset,
         append_time: Option<TimestampMs>,
     },
-    /// The same bytes again, after a while.
+    /// Retry the same bytes after a back-off.
     Again(String),
-    /// The same bytes again, at once: the broker said who leads by now.
+    /// Retry at once, because the response named the new leader.
     Elsewhere(String),
-    /// The same bytes again, soon: the producer's previous transaction is still completing.
+    /// Retry soon, because the producer's previous transaction is still completing.
     Busy(String),
-    /// It was not stored, and will not be under its sequence.
+    /// The batch was not stored, because its sequence or producer epoch does not fit.
     OutOfSequence(Error),
-    /// Too large as it is.
+    /// The batch is too large, and is split in two.
     Split,
     Refused(Error),
 }
@@ -103,7 +103,7 @@ impl Sender {
         outcome
     }
 
-    /// Whether the response says who leads the partition by now, and how to get there.
+    /// Records the new leader if the response names one. Returns whether it can be used at once.
     fn learns_leader(
         &self,
         sent: &Sent,
@@ -121,6 +121,7 @@ impl Sender {
         self.cluster.learn_leader(&sent.topic, sent.partition, hint, address)
     }
 
+    /// Applies `outcome` to a batch that was in flight: completes it, or queues it again.
     fn carry(&mut self, sent: Sent, outcome: BatchOutcome) {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
@@ -215,7 +216,7 @@ fn classify(sent: &Sent, partition_response: &PartitionProduceResponse) -> Batch
             let append_time = (time >= 0).then_some(TimestampMs(time));
             BatchOutcome::Stored { base_offset: partition_response.base_offset, append_time }
         }
-        // Stored before, at an offset that the broker no longer knows.
+        // The batch was stored before, at an offset that the broker no longer knows.
         ErrorCode::DuplicateSequenceNumber => {
             BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None }
         }
@@ -237,7 +238,7 @@ fn classify(sent: &Sent, partition_response: &PartitionProduceResponse) -> Batch
         code if code.is_retriable() => BatchOutcome::Again(said()),
         code => {
             let mut message = partition_response.error_message.as_ref().map(ToString::to_string);
-            // The first record that was refused says more than the batch.
+            // The error of the first refused record is more specific than the batch's.
             let first = partition_response.record_errors.first();
             if let Some(text) = first.and_then(|error| error.batch_index_error_message.as_ref()) {
                 message = Some(text.to_string());

@@ -31,7 +31,7 @@ pub(super) struct Sender {
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     open_requests: HashMap<NodeId, usize>,
     connecting: HashSet<NodeId>,
-    /// Brokers that asked for silence, or could not be reached a moment ago.
+    /// When each broker may be used again, after throttling or a failed connection.
     pub(super) quiet_until: HashMap<NodeId, Instant>,
     refreshing: bool,
     pub(super) refresh_wanted: bool,
@@ -39,11 +39,11 @@ pub(super) struct Sender {
     identifying: bool,
     /// Whether partitions are being added to the transaction.
     registering: bool,
-    /// What went wrong last, for batches that run out of time.
+    /// The most recent error, which is reported for batches that time out.
     pub(super) trouble: Option<String>,
 }
 
-/// A batch on its way.
+/// A batch in flight.
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) topic: Arc<str>,
@@ -59,7 +59,7 @@ enum Event {
     Registered(Result<Partitions, Error>),
 }
 
-/// What can be done at one moment.
+/// The work that one pass over the queues has found.
 #[derive(Default)]
 struct Plan {
     requests: BTreeMap<NodeId, Request>,
@@ -145,7 +145,8 @@ impl Sender {
                 fronts.extend(queue.waiting.front().map(|front| (front.order(), topic, partition)));
             }
         }
-        // Oldest first: a request's size is limited, and in any fixed order the last would starve.
+        // The oldest batches go first. A request's size is limited, so in any fixed order of
+        // partitions the last would starve.
         fronts.sort_unstable_by_key(|(order, ..)| *order);
         for (_, (name, info), partition) in fronts {
             if !self.transaction_admits(&mut guard, &mut plan, name, partition) {
@@ -186,7 +187,7 @@ impl Sender {
         is_registered
     }
 
-    /// Gives batches up that waited too long.
+    /// Fails the batches that have waited longer than the delivery timeout.
     fn expire(&self, state: &mut State, topic: &Arc<str>, partition: usize, now: Instant) {
         let limit_ms = self.accumulator.options.delivery_timeout_ms;
         loop {
@@ -260,7 +261,7 @@ impl Sender {
         request.sent.push(Sent { topic: topic.clone(), partition: partition as i32, batch });
     }
 
-    /// Whether the partition's first batch has to wait for time or for those under way.
+    /// Whether the partition's first batch has to wait, for a timer or for the batches in flight.
     fn is_held(
         &self,
         queue: &PartitionQueue,
@@ -306,7 +307,7 @@ impl Sender {
             plan.connect.insert(node);
             return false;
         }
-        // Without a response there is nothing to pair requests with: one after the other.
+        // With `acks=0` there are no responses to pair with requests, so one is sent at a time.
         let requests_max = if options.acks == Acks::None { 1 } else { options.in_flight_max };
         if self.open_requests.get(&node).copied().unwrap_or(0) >= requests_max {
             return false;
@@ -378,13 +379,13 @@ impl Sender {
             self.events.push(Box::pin(send_only(connection, request, node, sent)));
             return;
         }
-        // The broker keeps to the time limit by itself; a little more, and the connection is lost.
+        // The broker applies the timeout itself. A second beyond it, the connection counts as lost.
         let timeout = Duration::from_millis(options.request_timeout_ms + 1_000);
         let version_max = if by_name { VERSION_BY_NAME_MAX } else { i16::MAX };
         let session = self.accumulator.session.as_ref();
         let version_max =
             session.map_or(version_max, |session| session.produce_version_max().min(version_max));
-        // Begun here and not in the future: the order of requests is the order of this loop.
+        // The request is queued here and not in the future, so that requests keep their order.
         let begun = connection.begin(&request, timeout, version_max);
         let cluster = self.cluster.clone();
         self.events.push(Box::pin(async move {
@@ -505,7 +506,7 @@ async fn send_only(
     sent: Vec<Sent>,
 ) -> Event {
     let response = connection.send_only(&request, VERSION_BY_NAME_MAX).await;
-    // No response means: as good as stored.
+    // With `acks=0`, a request that was written counts as stored.
     Event::Responded { node, sent, response: response.map(|()| ProduceResponse::default()) }
 }
 

@@ -14,7 +14,7 @@ use purlin_base::types::delays::{DELIVER_AT, Due};
 use purlin_base::types::{Offset, Sequence};
 use std::sync::Arc;
 
-/// The topic does not take a batch.
+/// A broker's refusal of a batch.
 pub(super) struct Refusal {
     pub(super) cause: Error,
     /// The indexes of the records at fault, if the broker names them.
@@ -29,6 +29,7 @@ impl Refusal {
     }
 }
 
+/// Builds the intent to write these letters to `target`, at or after its current end.
 pub(super) async fn intend(
     cluster: &Arc<Cluster>,
     target: &TopicPartition,
@@ -47,7 +48,7 @@ pub(super) async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Resul
     }
 }
 
-/// The number of records that the intent's producer has written.
+/// Searches the target for the intent's batch, and returns its number of records if it is there.
 pub(super) async fn search(
     cluster: &Arc<Cluster>,
     intent: &Intent,
@@ -68,7 +69,8 @@ pub(super) async fn search(
     Ok(None)
 }
 
-/// After an error, the batch may or may not be written.
+/// Writes the batch, and returns the refusal if there is one. After an error, the batch may or may
+/// not be written.
 pub(super) async fn write(
     cluster: &Arc<Cluster>,
     intent: &Intent,
@@ -78,10 +80,10 @@ pub(super) async fn write(
         records.iter().map(|record| record.1).find(|compression| *compression != Compression::None);
     let mut batch = BatchBuilder::new(compression.unwrap_or(Compression::None));
     batch.set_producer(intent.producer.0, intent.producer.1, Sequence(0));
-    // With their old timestamps, retention might delete them at once.
+    // The records get a new timestamp, or retention might delete them at once.
     let now = SystemClock.now();
     for (record, _) in records {
-        // Older releases stored a delay that is no time, which the leader would now refuse.
+        // Older releases stored malformed delivery times, which the leader would now refuse.
         let mut headers = record.headers.clone();
         headers.retain(|header| {
             header.key != DELIVER_AT || Due::of(header.value.as_deref()) != Due::Malformed

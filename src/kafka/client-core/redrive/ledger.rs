@@ -1,7 +1,8 @@
-//! What the runs for one group have done, and what the last one was about to do.
+//! Stores the progress of a group's redrives, so that a later run can continue.
 //!
-//! A share group has the letters that are done, because its state does not expire. The intent is the
-//! metadata of a committed offset, and its transaction fences earlier runs.
+//! The dead letters that are done are kept as a share group's state, which does not expire. The
+//! *intent*, the batch that a run is about to write, is the metadata of a committed offset. The
+//! transaction that commits it fences earlier runs.
 
 use super::RUNNING_PREFIX;
 use crate::admin::TopicPartition;
@@ -20,11 +21,12 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The epochs that batches get. Copies keep no trace of epoch 0. The last ones are left for later
-/// runs to fence with, because the producer id changes after them.
+/// The producer epochs that batches get. Epoch 0 is left out because copies keep no trace of it.
+/// The last epochs are left for later runs to fence with, because the producer id changes after
+/// them.
 const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
-/// One partition of the dead-letter topic.
+/// The progress in one partition of the dead-letter topic.
 #[derive(Default)]
 pub(super) struct Entry {
     pub(super) done: Done,
@@ -33,17 +35,17 @@ pub(super) struct Entry {
 
 pub(super) struct Ledger {
     admin: Admin,
-    /// The transactional id, and the share group.
+    /// The name of both the transactional id and the share group.
     name: String,
     /// The consumer group with the intents.
     running: Coordinator,
     topic: String,
-    /// Without one, nothing is written.
+    /// The producer that commits intents. It is `None` in a dry run, which writes nothing.
     producer: Option<TransactionalProducer>,
 }
 
 impl Ledger {
-    /// If it `writes`, this fences another run and settles its transaction.
+    /// Opens the ledger. With `writes`, this fences any earlier run and ends its transaction.
     pub(super) async fn open(
         cluster: &Arc<Cluster>,
         group: &str,
@@ -85,7 +87,7 @@ impl Ledger {
     }
 
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
-        // In this order, since a run writes the second before it clears the first.
+        // Intents are read first, because a run saves its progress before it clears its intent.
         let running = self.committed(self.producer.is_some()).await?;
         let kept = or_no_group(self.admin.share_partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, Entry>::new();
@@ -111,12 +113,12 @@ impl Ledger {
         self.producer.as_mut().ok_or(TransactionError::State("a dry run writes nothing"))
     }
 
-    /// `None` in a dry run.
+    /// The current producer id and epoch, or `None` in a dry run.
     pub(super) fn producer(&self) -> Option<Producer> {
         self.producer.as_ref().map(TransactionalProducer::producer_id)
     }
 
-    /// An epoch for one batch. Fails if a later run has begun.
+    /// Raises the producer's epoch for the next batch. Fails if a later run has begun.
     pub(super) async fn next_producer(&mut self) -> Result<Producer, TransactionError> {
         let writer = self.writer()?;
         for _ in 0..i16::MAX {
@@ -133,7 +135,7 @@ impl Ledger {
         self.writer()?.fence_partition(&target.0, target.1).await
     }
 
-    /// Replaces the last intent, whose outcome must be saved.
+    /// Commits a new intent. The outcome of the previous one must already be saved.
     pub(super) async fn announce(
         &mut self,
         partition: i32,
@@ -146,7 +148,7 @@ impl Ledger {
         self.commit(&position).await
     }
 
-    /// Fails if a later run has begun.
+    /// Commits the offsets in a transaction. Fails if a later run has begun.
     async fn commit(&mut self, position: &GroupOffsets) -> Result<(), TransactionError> {
         let producer = self.writer()?;
         producer.begin().await?;
@@ -163,8 +165,8 @@ impl Ledger {
         self.admin.set_share_progress(&self.name, topic_partition, start, &done.later(), true).await
     }
 
-    /// Saves the end of a partition's pass. Kafka keeps only a position, so that passes the
-    /// skipped letters there.
+    /// Saves the progress after a partition is finished. Kafka stores only a start offset, so there
+    /// it moves past the letters that were skipped.
     pub(super) async fn conclude(&self, partition: i32, mut done: Done) -> Result<(), Error> {
         self.save(partition, &done).await?;
         if let Some(&[_, last]) = done.later().last()
@@ -176,7 +178,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Clears the intents. Deleting their group is not fenced, and could take a later run's.
+    /// Clears the intents with a commit. Deleting their group would not be fenced, and could remove
+    /// a later run's intents.
     pub(super) async fn close(mut self) -> Option<()> {
         self.producer.as_ref()?;
         let mut running = self.committed(true).await.ok()?;

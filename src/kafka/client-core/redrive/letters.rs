@@ -1,4 +1,4 @@
-//! A group's dead letters (KIP-1191).
+//! Reads a group's dead letters (KIP-1191): the records of its dead-letter topic.
 
 use super::log::{Log, READ_THROUGH_MAX, Stored};
 use crate::admin::TopicPartition;
@@ -15,21 +15,21 @@ const PREFIX: &[u8] = b"__dlq.errors.";
 
 #[derive(Debug)]
 pub struct Letter {
-    /// As it is in the dead-letter topic, without the broker's headers.
+    /// The record in the dead-letter topic, without the headers that the broker added.
     pub record: ConsumerRecord,
     pub source: TopicPartition,
     pub source_offset: Offset,
     pub deliveries: Option<u32>,
     pub cause: Option<String>,
-    /// None in Kafka's dead letters.
+    /// The id of the source topic. Kafka's dead letters do not have it.
     pub(super) source_id: Option<String>,
-    /// Its record's transaction had not committed when it was written.
+    /// Whether the source record's transaction was uncommitted when the letter was written.
     pub(super) was_uncommitted: bool,
     pub(super) compression: Compression,
 }
 
 impl Letter {
-    /// None if the record is no dead letter of this group.
+    /// Parses a record, or returns `None` if it is not a dead letter of this group.
     pub(super) fn of(group: &str, (mut record, compression): Stored) -> Option<Self> {
         let own: Vec<_> =
             record.headers.extract_if(.., |header| header.key.starts_with(PREFIX)).collect();
@@ -50,6 +50,7 @@ impl Letter {
         })
     }
 
+    /// Whether the letter has a copy of the source record, and not only its position.
     pub fn has_copy(&self) -> bool {
         self.record.key.is_some() || self.record.value.is_some() || !self.record.headers.is_empty()
     }
@@ -59,7 +60,7 @@ impl Letter {
 pub(super) struct Pending {
     consumer: Consumer,
     read: VecDeque<Letter>,
-    /// What is left to return.
+    /// The offsets that have not been returned or passed yet.
     offsets: Range<Offset>,
 }
 

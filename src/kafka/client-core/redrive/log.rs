@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Offsets between two wanted records that are read rather than skipped with a new fetch.
+/// A gap of up to this many offsets between two wanted records is read through, and not skipped.
 pub(super) const READ_THROUGH_MAX: i64 = 1_000;
 
 /// A partition, as far as it reached when it was opened.
@@ -46,7 +46,7 @@ impl Log {
         self.offsets.clone()
     }
 
-    /// Reads to the end.
+    /// Returns a consumer that reads from `from` to the end that the partition had when opened.
     pub(super) async fn consumer(&self, from: Offset) -> Result<Consumer, Error> {
         let options = ConsumerOptions {
             isolation: self.isolation,

@@ -28,7 +28,7 @@ use std::time::Instant;
 /// The group config that names the dead-letter topic.
 pub const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 
-/// With a group's name, the consumer group that has the intents.
+/// The name prefix of the consumer group whose offset metadata holds a group's intents.
 pub const RUNNING_PREFIX: &str = "purlin-redriving-";
 
 /// A partition of the dead-letter topic, and an offset in it.
@@ -48,7 +48,7 @@ pub struct Options {
     pub is_dry_run: bool,
     /// Sends uncommitted and superseded records too.
     pub forces: bool,
-    /// No later run returns to the letters that this one skips.
+    /// Marks skipped letters as done, so that no later run returns to them.
     pub discards: bool,
     /// When to leave the rest to the next run.
     pub deadline: Option<Instant>,
@@ -61,7 +61,7 @@ pub struct Options {
 enum Skip {
     Missing,
     Uncommitted,
-    /// Uncommitted for now, so it is never discarded.
+    /// The record's transaction may still be open, so the letter is never discarded.
     Undecided,
     Superseded,
     Refused,
@@ -74,11 +74,11 @@ pub struct Row {
     pub partition: i32,
     pub dead_letters: usize,
     pub sent: usize,
-    /// Without a copy of the record, which the source no longer has.
+    /// Letters without a copy of their record, which the source no longer has either.
     pub missing: usize,
-    /// Of a transaction that is not known to have committed.
+    /// Letters whose record is in a transaction that is not known to have committed.
     pub uncommitted: usize,
-    /// In a compacted topic, its key was deleted or written since.
+    /// Letters whose key has since been deleted or overwritten in a compacted topic.
     pub superseded: usize,
     pub refused: usize,
 }
@@ -86,9 +86,9 @@ pub struct Row {
 #[derive(Debug, Default)]
 pub struct Report {
     pub rows: BTreeMap<TopicPartition, Row>,
-    /// The number of letters that name each topic that the group does not consume.
+    /// The number of letters for each source topic that the group does not consume.
     pub foreign: BTreeMap<String, usize>,
-    /// Why the first refused record was.
+    /// Why the first refused record was refused.
     pub refusal: Option<Error>,
     /// The first letter that was left at the deadline. It is never the run's first.
     pub rest: Option<Position>,
@@ -111,7 +111,7 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// `None` if neither `topic` nor the group names a dead-letter topic.
+    /// Opens `topic`, or else the group's dead-letter topic. Returns `None` if there is neither.
     pub async fn open(
         cluster: Arc<Cluster>,
         group: &str,
@@ -139,7 +139,8 @@ impl DeadLetters {
         &self.topic
     }
 
-    /// The topics that the group consumes. Whoever can write a dead letter must not choose another.
+    /// The topics that the group consumes. Records go only to these, so that a forged dead letter
+    /// cannot name another target.
     pub fn sources(&self) -> &BTreeSet<String> {
         &self.sources
     }
@@ -165,7 +166,8 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// Stops at the present end, because a record that fails again returns as a new dead letter.
+    /// Sends the dead letters back. It stops at the topic's current end, because a record that
+    /// fails again returns as a new dead letter.
     pub fn redrive<'a>(
         &'a self,
         options: Options,

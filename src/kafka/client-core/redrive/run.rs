@@ -1,4 +1,4 @@
-//! One run, a partition of the dead-letter topic at a time.
+//! Performs one redrive, taking the partitions of the dead-letter topic one at a time.
 
 use super::batch::{self, Refusal};
 use super::ledger::{Entry, Ledger};
@@ -19,18 +19,20 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Dead letters whose records are in memory together. Their offsets fit an offset's metadata.
+/// The most dead letters in memory at once. Their offsets must fit into an offset's metadata.
 const CHUNK_LETTERS_MAX: usize = 180;
 
 /// Bytes of a batch, unless one record is larger.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
+/// The state of a run, with the progress of the dead-letter partition that it is working on.
 struct Pass<'a> {
     of: &'a DeadLetters,
     options: Options,
     ledger: Ledger,
     report: Report,
-    /// The run's first letter. It is never left to the next run, so that each gets further.
+    /// The run's first letter. It is sent even after the deadline, so that every run makes
+    /// progress.
     first: Option<Position>,
     sources: Sources,
     partition: i32,
@@ -70,7 +72,7 @@ pub(super) async fn run(
     let (report, done) = Default::default();
     let mut pass =
         Pass { of, options, ledger, report, first: None, sources: sources(), partition: 0, done };
-    // Before any new batch, whose epoch makes the target forget the earlier ones.
+    // Open intents come first, since a new batch's epoch makes the target forget earlier batches.
     for (partition, log) in &logs {
         if let Some(Entry { done, intent: Some(intent) }) = entries.get_mut(partition)
             && let Some(attempt) = Attempt::resume(intent.clone(), done, pass.ledger.producer())
@@ -84,7 +86,7 @@ pub(super) async fn run(
     for (partition, log) in logs {
         let done = entries.remove(&partition).unwrap_or_default().done;
         (pass.partition, pass.done, pass.sources) = (partition, done, sources());
-        // Also shows a missing permission before a record is written.
+        // This first save also reveals a missing permission before any record is written.
         pass.done.add(Offset::ZERO..log.offsets().start);
         pass.ledger.save(partition, &pass.done).await?;
         if partition >= start.0 && pass.report.rest.is_none() {
@@ -202,7 +204,7 @@ impl Pass<'_> {
         }
     }
 
-    /// `None` if the group does not consume its topic.
+    /// The partition that a letter goes back to, or `None` if the group does not consume its topic.
     async fn target(&self, letter: &Letter) -> Result<Option<TopicPartition>, Error> {
         let (name, partition) = &letter.source;
         if !self.of.sources.contains(name) {
@@ -221,7 +223,7 @@ impl Pass<'_> {
         Ok(Some((name.clone(), by_key.map_or(0, |partition| partition.0))))
     }
 
-    /// The letters by target, in the order of each target's first.
+    /// Reads the next chunk of letters, grouped by target in the order of first appearance.
     async fn next_chunk(
         &mut self,
         pending: &mut Pending,
@@ -241,7 +243,7 @@ impl Pass<'_> {
                 }
                 continue;
             }
-            // ACLs hide a topic from the group's offsets too.
+            // The topic may only look foreign, because ACLs hide it from the group's offsets too.
             if !self.report.foreign.contains_key(&letter.source.0)
                 && let Err(error) = self.of.cluster.require_topic(&letter.source.0).await
                 && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
@@ -283,7 +285,7 @@ impl Pass<'_> {
                 outcome => self.count(letter, outcome.map(drop)),
             }
         }
-        // The next batch is last. One that is too large, or refused as a whole, is halved.
+        // `batches` is a stack. A batch that is too large, or is refused as a whole, is halved.
         let mut batches = vec![valid];
         while let Some(mut batch) = batches.pop() {
             if batch.first().is_none_or(|(letter, _)| self.defers(letter)) {

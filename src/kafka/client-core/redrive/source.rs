@@ -15,7 +15,8 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Keys that are remembered from one chunk of letters to the next. Beyond that, each reads the log.
+/// The most keys that are remembered between chunks of letters. Beyond that, each chunk reads the
+/// log again.
 const KEYS_MAX: usize = 1_000_000;
 
 fn hash(key: &[u8]) -> u64 {
@@ -57,7 +58,7 @@ impl Sources {
         Self { cluster, forces, latest: BTreeMap::new() }
     }
 
-    /// `None` without the right to know.
+    /// A config of `topic`, or `None` if it has no value or the user may not read it.
     pub(super) async fn config(&self, topic: &str, name: &str) -> Result<Option<String>, Error> {
         let admin = Admin::new(Arc::clone(&self.cluster));
         match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
@@ -86,7 +87,7 @@ impl Sources {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
         let has_id =
             |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
-        // Without the right to read the lineage the run fails, since intact jobs would pass for missing.
+        // An unreadable lineage fails the run, or intact records would be reported as missing.
         let ancestors = if letters.iter().all(|letter| has_id(letter) || letter.has_copy()) {
             Vec::new()
         } else {
@@ -107,7 +108,7 @@ impl Sources {
         );
         wanted.retain(|offset| !committed.contains_key(offset));
         let uncommitted = whole.records(wanted, true).await?;
-        // Each with the offset from which another record of its key replaces it.
+        // Each record comes with the offset from which another record of its key supersedes it.
         let resolve = |letter: &Letter| {
             let at = letter.source_offset;
             let is_same_topic = has_id(letter) || inherits(&ancestors, letter);
@@ -123,7 +124,7 @@ impl Sources {
                 Some(_) => Some(Skip::Uncommitted),
                 None if !letter.has_copy() => return Err(Skip::Missing),
                 None if letter.was_uncommitted => Some(Skip::Uncommitted),
-                // Its key's tombstone may be gone by now.
+                // The record is gone, perhaps by compaction, and its key's tombstone may be too.
                 None => is_compacted
                     .unwrap_or(is_same_topic && log.offsets().contains(&at))
                     .then_some(Skip::Superseded),

@@ -8,7 +8,7 @@ const PACKAGE: &str = "org.apache.kafka.common.security";
 
 type Lines = Vec<(&'static str, String)>;
 
-/// `others` come first, unchanged.
+/// Renders a properties file: first `others`, and then the security settings.
 pub(super) fn render(security: &Inner, others: &[(String, String)]) -> Result<String, String> {
     let mut lines = vec![("security.protocol", security.protocol.name().to_owned())];
     if security.tls.is_some() {

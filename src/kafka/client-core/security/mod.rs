@@ -110,7 +110,7 @@ impl Security {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Security {
-    /// As [`Self::from_properties`], for values from others: it replaces nothing.
+    /// Like [`Self::from_properties`], for untrusted values: it expands no variables or files.
     pub fn from_literals<K: AsRef<str>, V: AsRef<str>>(
         properties: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, Error> {
@@ -142,7 +142,7 @@ impl Inner {
         let protocol = match settings.get("security.protocol") {
             Some(name) => Protocol::from_name(name)
                 .ok_or_else(|| format!("security.protocol is {name:?}; {}", Protocol::EXPECTED))?,
-            // Otherwise the client would quietly connect without the protection that was meant.
+            // Other settings need a protocol, or the client would silently connect without them.
             None => match settings.iter().next() {
                 Some((key, _)) => {
                     return Err(format!(

@@ -28,7 +28,7 @@ pub(super) const KEYS: [&str; 19] = [
     "https.ca.location",
 ];
 
-/// Other names, mostly Java's, with ours.
+/// Alternative keys, mostly Java's, each with the key that it stands for.
 const ALIASES: [(&str, &str); 8] = [
     ("sasl.mechanisms", "sasl.mechanism"),
     ("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
@@ -79,13 +79,13 @@ impl Settings {
         if self.expands { expanded(value) } else { Ok(Secret::new(value)) }
     }
 
-    /// An empty value removes the key. No error quotes the value.
+    /// Sets a key, or removes it if the value is empty. No error quotes the value.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let value = self.resolved(value).map_err(|why| format!("{}: {why}", key.escape_debug()))?;
         let value = value.expose();
         match key {
             "sasl.jaas.config" => self.set_jaas(value)?,
-            // Java's way to say `none`.
+            // An empty value is Java's way to say `none`.
             "ssl.endpoint.identification.algorithm" if value.is_empty() => {
                 self.store("ssl.endpoint.identification.algorithm", "none");
             }

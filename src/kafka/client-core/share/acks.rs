@@ -13,7 +13,7 @@ const OUTCOMES_MAX: usize = 65_536;
 /// The acknowledgement type of an offset without a record.
 const GAP: i8 = 0;
 
-/// What a member says about a record.
+/// How a member acknowledges a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AckKind {
@@ -48,7 +48,7 @@ pub struct Acknowledgement {
     pub partition: i32,
     /// The offset.
     pub offset: Offset,
-    /// What was said.
+    /// The type of the acknowledgement.
     pub kind: AckKind,
 }
 
@@ -57,9 +57,11 @@ pub struct Acknowledgement {
 #[non_exhaustive]
 #[must_use = "an acknowledgement may have failed"]
 pub struct Commit {
-    /// Those that a broker confirmed. It also confirms one for a record that the group has left behind.
+    /// The acknowledgements that a broker confirmed. It also confirms one for a record that the
+    /// group has already moved past.
     pub confirmed: Vec<Acknowledgement>,
-    /// The others. `INVALID_RECORD_STATE` means that a lock in that partition had expired.
+    /// The acknowledgements that failed. `INVALID_RECORD_STATE` means that a lock in that partition
+    /// had expired.
     pub failed: Vec<(Acknowledgement, Error)>,
     /// How many are in neither list, because more than 65,536 outcomes waited for this commit.
     pub omitted: u64,
@@ -80,7 +82,8 @@ impl Commit {
 struct Range {
     last: i64,
     wire_type: i8,
-    /// Set if the application said it, and so gets its outcome. Such a range is one offset.
+    /// Set if the application made the acknowledgement and expects its outcome. Such a range has a
+    /// single offset.
     kind: Option<AckKind>,
 }
 
@@ -100,7 +103,7 @@ impl Pending {
         self.0.entry(partition).or_default().entry(offset.0).or_insert(range);
     }
 
-    /// Offsets that have no record; or that are released, because they could not be read.
+    /// Acknowledges offsets without a record as a gap, or releases those that could not be read.
     pub(super) fn add_missing(&mut self, partition: &Partition, span: (i64, i64), is_gap: bool) {
         let wire_type = if is_gap { GAP } else { AckKind::Release.to_i8() };
         let range = Range { last: span.1, wire_type, kind: None };
@@ -148,7 +151,7 @@ impl Pending {
 pub(super) struct Outcomes {
     kept: VecDeque<(Acknowledgement, Option<Error>)>,
     omitted: u64,
-    /// A commit reports all that it waited for, however many.
+    /// Whether a commit is waiting. No outcomes are dropped then, however many there are.
     pub(super) is_committing: bool,
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A frozen coordinator has to be left well before the member's session ends.
+/// The timeout of a heartbeat, short enough to leave a hung coordinator before the session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The first wait while a member has no partitions. A coordinator often has them a moment later.
@@ -31,7 +31,7 @@ type Assignment = Arc<BTreeSet<(TopicId, i32)>>;
 #[derive(Debug, Default)]
 struct ShareMemberStatus {
     assignment: Assignment,
-    /// For the next poll.
+    /// The last heartbeat's error, which the next poll returns.
     error: Option<Error>,
 }
 
@@ -119,7 +119,7 @@ impl Heartbeats {
                 let is_assigned = !self.shared.status().assignment.is_empty();
                 let soon = early.step().min(self.interval);
                 tokio::time::sleep(if is_assigned { self.interval } else { soon }).await;
-                // A refusal may end too, as when an ACL is added.
+                // Heartbeats go on after a refusal, which can end, as when an ACL is added.
                 let error = self.beat().await.err();
                 self.shared.status().error = error;
             }

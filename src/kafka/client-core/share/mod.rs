@@ -1,4 +1,4 @@
-//! Works off a queue as a member of a share group (KIP-932).
+//! Consumes records as a member of a share group (KIP-932).
 //!
 //! Members share partitions, and the leader locks each record to one of them. The member then
 //! accepts, releases or rejects it. A record that gets no acknowledgement is delivered again when
@@ -50,8 +50,8 @@ pub struct ShareOptions {
     pub group: String,
     /// The topics to consume.
     pub topics: Vec<String>,
-    /// Records of one poll, and of one fetch from each broker. Their locks run from the fetch, so
-    /// slow jobs need a small number.
+    /// The most records of one poll, and of one fetch from each broker. Their locks run from the
+    /// fetch, so slow jobs need a small number.
     pub records_max: usize,
     /// Lets brokers round `records_max` up to the end of a batch, which saves sending a batch twice.
     pub whole_batches: bool,
@@ -104,12 +104,12 @@ impl std::ops::Deref for ShareRecord {
 pub struct Lock {
     topic_id: TopicId,
     pub node: NodeId,
-    /// Distinct for each session of one consumer.
+    /// The id of the share session, which is distinct for each session of one consumer.
     pub session: u64,
-    /// The lock began between these two.
+    /// When the fetch was sent. The lock began between this time and `received`.
     pub requested: Instant,
     pub received: Instant,
-    /// By then it has certainly ended.
+    /// The time by which the lock has certainly expired.
     expires: Instant,
 }
 
@@ -143,14 +143,14 @@ pub struct ShareConsumer {
     sessions: BTreeMap<NodeId, Session>,
     sessions_opened: u64,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// Acquired, and not polled yet.
+    /// The records that are acquired, and not polled yet.
     ready: VecDeque<ShareRecord>,
-    /// Whether the next requests renew those too.
+    /// Whether the next requests also renew the locks of the records in `ready`.
     renews_ready: bool,
     outcomes: Outcomes,
     /// Since when each partition has had retriable errors.
     failing: BTreeMap<PartitionId, Instant>,
-    /// For the next poll.
+    /// An error that the next poll returns.
     error: Option<Error>,
     wants_metadata: bool,
     is_refreshing: bool,
@@ -399,7 +399,8 @@ impl ShareConsumer {
         }
     }
 
-    /// The request runs as a task, so that its times are true also while the application is busy.
+    /// Sends a request in a task, so that its times are accurate even while the application is
+    /// busy.
     fn send(&mut self, node: NodeId, purpose: Purpose) {
         let Some(session) = self.sessions.get_mut(&node) else { return };
         let request: Request = session.begin(node, purpose);
@@ -439,7 +440,8 @@ impl ShareConsumer {
         match event {
             Event::Refreshed(result) => {
                 self.is_refreshing = false;
-                // Whatever needed the metadata keeps failing, and is reported in time.
+                // A transient error is dropped: the partitions that keep failing are reported
+                // later.
                 self.error = self.error.take().or(result.err().filter(|error| !may_pass(error)));
             }
             Event::Responded(node, Ok(response)) => self.take_response(node, response),
@@ -502,7 +504,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Its locks end with it. Returns the partitions that it was fetching.
+    /// Ends the session with `node`, and so its locks. Returns the partitions that it was fetching.
     fn end_session(&mut self, node: NodeId, error: &Error) -> BTreeSet<Partition> {
         self.sessions_opened += 1;
         let mut next = Session::new(self.sessions_opened);

@@ -59,7 +59,7 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) node: NodeId,
-    /// None for the first request of a session.
+    /// The session's connection, or `None` for its first request.
     pub(super) connection: Option<Connection>,
     pub(super) epoch: i32,
     pub(super) purpose: Purpose,
@@ -75,7 +75,7 @@ pub(super) struct Response {
     pub(super) received: Instant,
     pub(super) lock_duration: Option<Duration>,
     pub(super) throttle: Duration,
-    /// A fetch may omit those without news.
+    /// The result for each partition. A fetch response may omit those that have nothing to report.
     pub(super) partitions: BTreeMap<Partition, PartitionResponse>,
 }
 
@@ -86,7 +86,7 @@ pub(super) struct PartitionResponse {
 }
 
 impl Request {
-    /// An error ends the session.
+    /// Sends the request, connecting first if needed. An error ends the session.
     pub(super) async fn send(self, caller: Arc<Caller>) -> Result<Response, Error> {
         let cluster = &caller.cluster;
         let connection = match &self.connection {
@@ -109,7 +109,7 @@ impl Request {
         cluster.unless_gone(&connection, topics, response).await
     }
 
-    /// Those that the response may have.
+    /// The partitions that the response may contain.
     fn partitions(&self) -> impl Iterator<Item = &Partition> {
         let wanted = match &self.purpose {
             Purpose::Fetch { wanted, .. } => Some(wanted),

@@ -1,4 +1,5 @@
-//! The share session with one broker. It has a connection of its own, since it ends with that.
+//! The share session with one broker. It has a connection of its own, because the broker ends the
+//! session when that closes.
 
 use super::Partition;
 use super::acks::Pending;
@@ -18,9 +19,9 @@ pub(super) struct Session {
     pub(super) id: u64,
     /// Set while the session is open.
     connection: Option<Connection>,
-    /// Of the next request.
+    /// The session epoch of the next request.
     epoch: i32,
-    /// Those that the broker fetches from.
+    /// The partitions in the session, from which the broker fetches.
     partitions: BTreeSet<Partition>,
     pub(super) pending: Pending,
     in_flight: Option<Sent>,
@@ -57,7 +58,7 @@ impl Session {
         self.is_idle() && self.connection.is_some()
     }
 
-    /// Whether its connection ended with no request to report that.
+    /// Whether the connection has closed while no request was in flight to report that.
     pub(super) fn is_disconnected(&self) -> bool {
         self.is_idle() && self.connection.as_ref().is_some_and(Connection::is_closed)
     }
@@ -68,8 +69,8 @@ impl Session {
             || self.in_flight.as_ref().is_some_and(|request| !request.acks.is_empty())
     }
 
-    /// A fetch carries the pending acknowledgements. It cannot carry renewals, and it would fetch
-    /// from every partition that it names.
+    /// Whether a fetch may start. It would carry the pending acknowledgements, so these must
+    /// include no renewals, and no partition that should not be fetched from.
     pub(super) fn can_fetch(&self, wanted: &BTreeSet<Partition>, now: Instant) -> bool {
         self.is_idle()
             && now >= self.not_before
@@ -113,7 +114,7 @@ impl Session {
         self.in_flight.take().expect("invariant: a response follows a request")
     }
 
-    /// What was never sent, and what got no response.
+    /// Ends the session. Returns the unsent acknowledgements, and the request in flight.
     pub(super) fn end(mut self) -> (Pending, Option<Sent>) {
         (std::mem::take(&mut self.pending), self.in_flight.take())
     }
@@ -121,7 +122,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // A request in flight would keep the connection, and so the locks.
+        // The connection is closed explicitly, or a request in flight would keep it and its locks.
         if let Some(connection) = &self.connection {
             connection.give_up("the share session has ended");
         }

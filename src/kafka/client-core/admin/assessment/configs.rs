@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 500;
 
-/// Kafka's numbers of the sources that set a value. The lowest wins.
+/// Kafka's config source numbers. The lowest source that sets a value wins.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 2;
 const OF_CLUSTER: i8 = 3;
@@ -21,12 +21,12 @@ const OF_RELEASE: i8 = 5;
 #[derive(Debug, Default)]
 struct Layered {
     value: Option<String>,
-    /// Each value that is set somewhere, by precedence: its source, its name there, and itself.
+    /// The values that are set, in order of precedence, as (source, name in that source, value).
     layers: Vec<(i8, String, String)>,
 }
 
 impl Layered {
-    /// The value in force after a change in `precedence`.
+    /// The value in force after `change` is applied to the source `precedence`.
     fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
         let is_changed =
             |(at, name, _): &&(i8, String, String)| *at == precedence && name == change.name();
@@ -51,7 +51,7 @@ impl Layered {
     }
 }
 
-/// A default of the retention may be in hours or minutes.
+/// Converts a value to milliseconds, since a broker's default retention may be in hours or minutes.
 fn in_ms(name: &str, value: &str) -> String {
     let scale: i64 = match name.rsplit('.').next() {
         Some("hours") => 3_600_000,
@@ -61,7 +61,8 @@ fn in_ms(name: &str, value: &str) -> String {
     value.trim().parse().map_or(-1, |count| scale.saturating_mul(count)).to_string()
 }
 
-/// The change of `resource` that sets this one of [`losses::CONFIGS`], or its default.
+/// Finds the change that affects one row of [`losses::CONFIGS`]: the topic's own config, or its
+/// default if `resource` is a broker.
 fn change_of<'c>(
     (own, default): (&str, Option<&str>),
     resource: &Resource,
@@ -143,7 +144,8 @@ impl Assessor<'_> {
         Ok(defaults)
     }
 
-    /// Leaves out the topics that are gone, and those whose configs the user may not read.
+    /// Reads the topics' configs, leaving out topics that are gone or that the user may not
+    /// describe.
     pub(super) async fn configs(self, topics: &[&str]) -> Result<Vec<TopicConfigs>, Error> {
         let mut keys = losses::CONFIGS.map(|(own, _)| own).to_vec();
         keys.extend([PROTECTION_CONFIG, RESTORE_CONFIG, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG]);

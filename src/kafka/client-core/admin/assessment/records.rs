@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// More offsets than these are not read, and reading ends after this time. An open transaction
-/// would hold it up for minutes.
+/// Records are counted only in ranges of up to this many offsets, and for at most `READING_MAX`. An
+/// open transaction could otherwise block the count for minutes.
 const READ_OFFSETS_MAX: i64 = 100_000;
 const READING_MAX: Duration = Duration::from_secs(2);
 
@@ -29,7 +29,7 @@ pub(super) enum Count {
 }
 
 impl Count {
-    /// An upper bound of all together.
+    /// Adds the counts up to an upper bound, or to `Unknown` if any is unknown.
     pub(super) fn sum(counts: Vec<Self>) -> Self {
         let add = |sum: i64, count| match count {
             Self::Exact(number) | Self::AtMost(number) => Some(sum.saturating_add(number)),
@@ -56,7 +56,7 @@ fn offsets_in(ranges: &Ranges) -> i64 {
 }
 
 impl Assessor<'_> {
-    /// The offsets of every partition, unless a leader does not tell them.
+    /// The offset range of every partition, or `None` if any leader does not report its own.
     pub(super) async fn held(self, topic: &str) -> Option<Ranges> {
         let known = self.admin.known_offsets(topic).await.ok()?;
         let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
@@ -64,7 +64,7 @@ impl Assessor<'_> {
             .then(|| known.into_iter().map(|(at, (start, end))| (at, start..end)).collect_tree())
     }
 
-    /// The committed records at these offsets.
+    /// Counts the committed records at these offsets, or returns an upper bound if that fails.
     pub(super) async fn count(self, topic: &str, mut ranges: Ranges) -> Count {
         ranges.retain(|_, range| !range.is_empty());
         let offsets = offsets_in(&ranges);
@@ -80,7 +80,8 @@ impl Assessor<'_> {
         }
     }
 
-    /// An upper bound, because retention deletes whole segments and compaction depends on the keys.
+    /// Counts the records that `loss` would delete. It is an upper bound, because retention deletes
+    /// whole segments and compaction depends on the keys.
     pub(super) async fn lost(self, topic: &str, loss: Loss) -> Count {
         if !loss.destroys_records() {
             return Count::Exact(0);

@@ -13,7 +13,8 @@ pub struct Advice {
     /// `warning`, `degraded` or `impaired`.
     pub severity: &'static str,
     pub node: Option<NodeId>,
-    /// Absent where the message has it, and for a finding of a later release.
+    /// What to do next. It is absent if the message already says so, or the finding is of a later
+    /// release.
     pub next: Option<String>,
     pub command: Option<&'static str>,
 }

@@ -1,4 +1,5 @@
-//! Tells a replica that a move is adding from one that is missing. Metadata shows both as out of sync.
+//! Distinguishes a replica that a move is adding from one that has fallen behind. Metadata shows
+//! both as out of sync.
 
 use super::super::Admin;
 use super::Moving;
@@ -62,7 +63,7 @@ impl Replication {
     }
 }
 
-/// Whether a move would change nothing about how the topic is assessed.
+/// Whether all replicas are in sync, in which case moves do not affect the topic's health.
 fn is_in_sync(topic: &TopicInfo) -> bool {
     topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
 }

@@ -35,7 +35,8 @@ impl Admin {
         }
     }
 
-    /// Those of [`Self::pins`] whose replicas are still rebuilt and shed.
+    /// The pinned partitions among [`Self::pins`] whose replicas the controller may still move, to
+    /// rebuild lost ones or to relieve a node.
     pub async fn soft_pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::SoftPins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
@@ -43,7 +44,7 @@ impl Admin {
         }
     }
 
-    /// Returns the status after the order took effect.
+    /// Sends an order to the rebalancer, and returns the status after it took effect.
     pub async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
         let timeout_ms = self.timeout_ms();
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };

@@ -254,7 +254,7 @@ impl TransactionalProducer {
             return Err(self.fail(error).await);
         }
         self.commit().await?;
-        // The coordinator grants that only once the marker is written.
+        // The coordinator grants a new epoch only once the marker is written.
         self.raise_epoch().await
     }
 

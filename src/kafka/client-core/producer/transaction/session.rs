@@ -271,7 +271,7 @@ impl Drop for InFlight<'_> {
     }
 }
 
-/// The code that decides a response with one code per partition.
+/// The most severe of a response's error codes, one for each partition.
 fn worst(codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
     let rank = |code: &ErrorCode| match code {
         ErrorCode::None => 0,
