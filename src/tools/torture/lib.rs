@@ -82,13 +82,13 @@ use workload::{Load, REPLICAS, World};
 /// Why a run produced no check results.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The machine, or a node that does not start.
+    /// The machine failed, or a node did not start.
     #[error(transparent)]
     Site(#[from] SiteError),
     /// The cluster does not answer while nothing is broken yet.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The cluster has nothing that could be tested so.
+    /// The cluster supports none of the selected workloads.
     #[error("nothing is left to be done: {0}")]
     Unsupported(String),
     /// The folder for the results cannot be used.
@@ -102,16 +102,16 @@ pub enum Error {
 /// The cluster to test.
 #[derive(Debug, Clone)]
 pub enum Target {
-    /// One that the run starts.
+    /// A cluster that the run starts itself.
     Own(Own),
-    /// One that stands already. Whoever started it brings the faults.
+    /// A cluster that is already running. Its operator injects the faults.
     External(Vec<Address>),
 }
 
-/// What to run.
+/// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Against what.
+    /// The cluster to test.
     pub target: Target,
     /// The program that the nodes run, instead of this one.
     pub binary: Option<PathBuf>,
@@ -127,46 +127,46 @@ pub struct Options {
     pub workloads: Vec<Workload>,
     /// Whether the workload `txn` runs, beside [`Options::workloads`].
     pub has_txn: bool,
-    /// The same for the workload `pipelined`.
+    /// Whether the workload `pipelined` runs too.
     pub has_pipelined: bool,
     /// Whether the workload `state` runs too. It needs a cluster of the run's own.
     pub has_state: bool,
-    /// The same for the workload `share`.
+    /// Whether the workload `share` runs too.
     pub has_share: bool,
     /// Whether the run's own nodes have an HTTP port, with writers, readers and workers.
     pub has_http: bool,
-    /// The proxy through which half of their requests go.
+    /// The proxy through which half of the HTTP requests go.
     pub proxy: Option<ProxyKind>,
-    /// What goes wrong: only what [`FaultKind::lacks`] nothing.
+    /// The faults to inject. [`FaultKind::lacks`] must report no missing requirement for them.
     pub faults: Vec<FaultKind>,
-    /// For whom.
+    /// The nodes that the faults target.
     pub whom: Vec<Who>,
     /// Composed faults, beside [`Options::faults`].
     pub scenarios: Vec<Scenario>,
     /// Planned work with its own applications, instead of faults and workloads.
     pub routine: Option<Routine>,
-    /// How long, without the end.
+    /// How long the load runs, not counting the final recovery and read.
     pub time: Duration,
     /// How long a fault lasts, about.
     pub interval: Duration,
-    /// Records a second.
+    /// The write rate, in records per second.
     pub rate: u64,
-    /// Processes that send and read.
+    /// The number of client processes that send and read.
     pub clients: u32,
-    /// Whether librdkafka speaks for those. Only in builds with the feature `librdkafka`.
+    /// Whether those clients use librdkafka. It needs a build with the feature `librdkafka`.
     pub librdkafka: bool,
-    /// What everything random follows from.
+    /// The seed of the run's random choices.
     pub seed: u64,
-    /// Where results go; made if it is not there. Those of an earlier run make room.
+    /// The directory for the results. It is created, or cleared of an earlier run's results.
     pub folder: PathBuf,
-    /// The command that does the same once more, for people.
+    /// The command line that repeats the run, as the report shows it.
     pub again: String,
-    /// What the cluster is held to.
+    /// The time limits that the cluster must meet.
     pub bounds: Bounds,
 }
 
-/// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
-/// write-ahead log reused within a run, and not after it.
+/// Node settings that shorten timers, so that a short run sees group sessions expire, logs
+/// compacted and the write-ahead log reused.
 const IMPATIENT: [&str; 4] = [
     "group.consumer.session.timeout.ms=6000",
     "group.consumer.heartbeat.interval.ms=1000",
@@ -174,8 +174,9 @@ const IMPATIENT: [&str; 4] = [
     "log.flush.offset.checkpoint.interval.ms=1500",
 ];
 
-/// Runs all of it. `progress` hears of each step, for people. When `stop` begins, the faults and the load end
-/// early, and what there is is checked. Also returns [`check::rare_states`].
+/// Performs a whole run and checks its history. `progress` receives a message for each step. When
+/// `stop` begins, the faults and the load end early, and the history so far is checked. Also
+/// returns [`check::rare_states`].
 ///
 /// # Errors
 /// When there is nothing to check. What is wrong with the cluster is in the results.
@@ -248,7 +249,7 @@ async fn run_unboxed(
     }
     if let Err(error) = is_worth_it(options, &world, &mut progress).and_then(|()| match is_standing
     {
-        // Only now: what an earlier run found there is worth more than a cluster that does not answer.
+        // An earlier run's results are cleared only now that the cluster has responded.
         true => prepare_results_folder(options),
         false => Ok(()),
     }) {
@@ -276,13 +277,13 @@ async fn run_unboxed(
     }
     match drive(options, &world, &mut nemesis, stop, &mut progress).await {
         Ok(()) => note(check::RUN, false),
-        // What was seen until then counts.
+        // The history up to the error is still checked.
         Err(error) => recorder.fault(check::CAVEAT, format!("the run broke off: {error}"), true),
     }
 
     drop(cpu_probe);
     let ops = recorder.take();
-    // First of all: whatever goes wrong from here on, it can be checked again.
+    // The history is saved first, so that it can be checked again if a later step fails.
     let saved = write_history(&options.folder, &ops);
     progress(&format!("judging {} entries", ops.len()));
     let mut results = check::check(&ops, options.bounds);
@@ -298,7 +299,7 @@ async fn run_unboxed(
                 progress(&format!("what the nodes stored could not be put away: {error}"));
             }
         }
-        // The cluster is not ours.
+        // An external cluster outlives the run, so the run's topics are removed.
         None if results.is_good() => world.delete_topics().await,
         None => progress(&format!("the topics {}-… are left for you to look at", world.name())),
     }
@@ -328,7 +329,7 @@ fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
     }
 }
 
-/// Says which workloads these brokers cannot have.
+/// Reports the workloads that the brokers do not support, and fails if none is left.
 fn is_worth_it(
     options: &Options,
     world: &World,
@@ -346,7 +347,7 @@ fn is_worth_it(
     Ok(())
 }
 
-/// Whether results can go there: nothing is there, or those of an earlier run.
+/// Fails unless the folder is missing, is empty, or holds the results of an earlier run.
 fn check_results_folder(folder: &Path) -> Result<(), Error> {
     let first = std::fs::read_to_string(folder.join(MARK)).unwrap_or_default();
     let is_free = first.starts_with(MARK_LINE)
@@ -355,13 +356,13 @@ fn check_results_folder(folder: &Path) -> Result<(), Error> {
     if is_free { Ok(()) } else { Err(Error::Occupied(folder.to_owned())) }
 }
 
-/// Makes the folder for the results, or clears it of those of an earlier run. [`check_results_folder`] comes before.
+/// Creates the results folder, or clears it. [`check_results_folder`] must have passed.
 fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     let folder = &options.folder;
     let failed = |error| Error::Folder(folder.clone(), error);
     std::fs::create_dir_all(folder).map_err(failed)?;
     site::clear(folder).map_err(failed)?;
-    // Else a run that comes to nothing would seem to have their results.
+    // Otherwise a run that fails early would seem to have produced the old results.
     for name in RESULTS.iter().map(|name| folder.join(name)).filter(|name| name.exists()) {
         std::fs::remove_file(name).map_err(failed)?;
     }
@@ -406,7 +407,7 @@ fn site_plan(
         variables: mutant.chain(routes).collect(),
         secrets: options.is_secure.then(site::Secrets::generate),
         is_apart: own.is_apart,
-        // Inside of namespaces only: elsewhere a mount would outlive a run that is killed.
+        // Disks are mounted only in namespaces, where a mount cannot outlive a killed run.
         has_disks: own.is_apart
             && (own.file_system.is_some()
                 || options.scenarios.iter().any(|scenario| scenario.needs_disks())
@@ -417,7 +418,7 @@ fn site_plan(
     })
 }
 
-/// A node that does not do what it should is news, and no reason to forget all that was seen.
+/// Records a node's failure as a finding, so that the run continues. Other errors are returned.
 fn go_on(world: &World, result: Result<(), SiteError>) -> Result<(), Error> {
     match result {
         Err(error @ SiteError::Node { .. }) => {
@@ -484,7 +485,7 @@ async fn drive(
     go_on(world, ready)?;
     world.stop();
     for process in running {
-        // Each ends after what it is doing.
+        // Each client finishes its current operation first.
         let _ = process.await;
     }
     progress("reading everything back");
@@ -512,13 +513,13 @@ async fn drive(
     Ok(())
 }
 
-/// How long a cluster that nothing is wrong with may take to let everything be read back.
+/// How long the final read of all records may take on a healed cluster.
 const READ_MAX: Duration = Duration::from_secs(120);
 
-/// Between two signs of life.
+/// The interval between progress messages.
 const SIGN_EVERY: Duration = Duration::from_secs(10);
 
-/// Waits for the end of a load without faults of ours.
+/// Waits for the end of a run that injects no faults, and reports progress.
 async fn wait(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
     while Instant::now() < until && !stop.has_begun() && !world.recorder.is_full() {
         let left = until.saturating_duration_since(Instant::now());
@@ -530,7 +531,7 @@ async fn wait(world: &World, until: Instant, mut stop: Shutdown, progress: &mut 
     }
 }
 
-/// Writes the history in both forms.
+/// Writes the history as JSON lines and as EDN.
 fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
     let file = |name: &str| File::create(folder.join(name)).map(BufWriter::new);
     let mut json = file(HISTORY)?;

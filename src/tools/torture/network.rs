@@ -1,5 +1,5 @@
-//! A network of the run's own: a namespace for each node, tied together by a bridge, and packets that are
-//! dropped, one way if need be.
+//! A private network for a run. Each node has a namespace, a bridge joins them, and firewall rules
+//! drop packets, in one direction if needed.
 //!
 //! Invariants:
 //! - All of it lies in namespaces that the run made ([`enter`]): nothing outside is touched, and the kernel
@@ -14,11 +14,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Programs that this takes, with Debian's packages.
+/// The required programs, each with its Debian package.
 const NEEDS: [(&str, &str); 4] =
     [("unshare", "util-linux"), ("nsenter", "util-linux"), ("ip", "iproute2"), ("nft", "nftables")];
 
-/// What is missing for a network of one's own; nothing if it can be made.
+/// Names a requirement for a private network that this machine lacks, if there is one.
 #[must_use]
 pub fn missing() -> Option<String> {
     if !purlin_base::env::platform::is_linux() {
@@ -35,7 +35,7 @@ pub fn missing() -> Option<String> {
     if let Some((program, package)) = absent {
         return Some(format!("`{program}` (apt-get install {package})"));
     }
-    // Root of a container may not have what it takes.
+    // Even root may be unable to create namespaces in a container.
     let mut try_it = Command::new("unshare");
     try_it.args(NAMESPACES).args(["mount", "-t", "tmpfs", "none", "/run"]);
     let tried = try_it.stdin(Stdio::null()).stderr(Stdio::null()).status();
@@ -43,8 +43,8 @@ pub fn missing() -> Option<String> {
     (!can).then(|| "the right to make namespaces (a container needs --privileged)".to_owned())
 }
 
-/// The words that make a program end with this process, whatever becomes of that, if the machine has what
-/// it takes.
+/// The command prefix that kills a program when this process dies. It is empty if `setpriv` does
+/// not work here.
 #[must_use]
 pub fn tied() -> Vec<String> {
     let words = ["setpriv", "--pdeathsig", "KILL"];
@@ -56,7 +56,7 @@ pub fn tied() -> Vec<String> {
     }
 }
 
-/// Runs `binary` under the words of [`tied`] or [`Network::within`].
+/// A command for `binary`, with the prefix from [`tied`] or [`Network::within`].
 pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
     let Some((program, words)) = around.split_first() else { return Command::new(binary) };
     let mut command = Command::new(program);
@@ -64,13 +64,13 @@ pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
     command
 }
 
-/// How `unshare` makes the namespaces of a run. What runs there goes with it.
+/// The flags with which `unshare` creates a run's namespaces. Its children die with it.
 const NAMESPACES: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Runs this program again in namespaces of its own (network, mounts, processes), with `words`. When the
-/// process that this gives is killed, all in the namespaces goes with it. Its stdin is a pipe, whose end is
-/// a request to stop; signals from the terminal do not reach it.
+/// Runs this program again with the arguments `words`, in new network, mount and process
+/// namespaces. Killing the returned child kills everything in them. Closing its stdin asks it to
+/// stop. Signals from the terminal do not reach it.
 ///
 /// # Errors
 /// When it cannot be started.
@@ -108,7 +108,7 @@ pub(super) fn enable_loopback() -> io::Result<()> {
     ip("link set lo up")
 }
 
-/// The address of this process.
+/// The last byte of this process's address on the bridge.
 const OWN: usize = 254;
 
 impl Network {
@@ -145,8 +145,9 @@ impl Network {
         format!("10.77.0.{node}")
     }
 
-    /// The words that run a program where a node runs. The program takes their place in the process, and
-    /// has our mounts (`ip netns exec` would give it copies, which hold a disk that we unmount).
+    /// The command prefix that runs a program in a node's network namespace. The program keeps the
+    /// process id and shares our mounts. `ip netns exec` would copy the mounts, and the copies
+    /// would keep a disk busy after we unmount it.
     #[must_use]
     pub fn within(node: usize) -> Vec<String> {
         ["nsenter".to_owned(), format!("--net=/run/netns/n{node}")].to_vec()
@@ -164,12 +165,12 @@ impl Network {
     /// From now on no packet of `from` reaches `to`. The other way stays as it is.
     ///
     /// # Errors
-    /// What `nft` said; so with all that follow.
+    /// When `nft` fails. The same holds for the methods below.
     pub fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
         self.rule(to, &format!("ip saddr {} drop", Self::address(from)))
     }
 
-    /// No packet between the two, either way.
+    /// Drops all packets between two nodes, in both directions.
     ///
     /// # Errors
     /// As above.
@@ -186,7 +187,7 @@ impl Network {
         self.rule(to, &format!("ip saddr {} drop", Self::address(OWN)))
     }
 
-    /// So many of a hundred packets to the node are lost.
+    /// Drops `percent` percent of the packets to the node.
     ///
     /// # Errors
     /// As above.
@@ -194,7 +195,7 @@ impl Network {
         self.rule(to, &format!("iifname eth0 numgen random mod 100 < {percent} drop"))
     }
 
-    /// The node gets no more than so many kB a second; senders slow down for it.
+    /// Limits the node's incoming traffic by dropping the excess, which slows the senders.
     ///
     /// # Errors
     /// As above.

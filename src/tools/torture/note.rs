@@ -16,7 +16,7 @@ pub(super) enum Note {
         node: usize,
         state: State,
     },
-    /// A node has a new id. Its number stays the same when it is replaced.
+    /// A node has a new id. `node` is its number in the run, which a replacement keeps.
     Id {
         node: usize,
         id: i32,
@@ -61,7 +61,7 @@ pub(super) struct Setup {
 }
 
 impl Note {
-    /// The note in an entry. One that only a later release knows is skipped.
+    /// The note in an entry, if any. A note that this release cannot parse is skipped.
     pub(super) fn of(op: &Op) -> Option<Self> {
         match &op.action {
             Action::Fault(mark) if mark.name == NOTE => serde_json::from_str(&mark.what).ok(),

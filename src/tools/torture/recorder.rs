@@ -1,4 +1,4 @@
-//! Takes down what happens, in the order in which it happens.
+//! Records the history of a run, in the order in which things happen.
 
 use crate::check::NOTE;
 use crate::history::{Action, Fault, Kind, Op, Process, Register, Step};
@@ -9,20 +9,20 @@ use purlin_client_core::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// What a history may take at least, with what the checker makes of it, in bytes: a few minutes of
-/// the usual load. Of a machine with more memory it takes up to half of what is free.
+/// The smallest memory budget for a history and its check, enough for a few minutes of the usual
+/// load. The budget is half of the free memory if that is more.
 const BYTES_LEAST: u64 = 1 << 30;
 
-/// What an entry takes, about, and each record in it.
+/// The estimated memory of an entry, and of each record in it.
 const ENTRY_BYTES: u64 = 400;
 const RECORD_BYTES: u64 = 64;
 
-/// The history of a run that goes on.
+/// The history of a run in progress.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     begun: Instant,
     ops: Mutex<Vec<Op>>,
-    /// What they take, about.
+    /// The estimated memory of `ops`.
     bytes: AtomicU64,
     bytes_max: u64,
 }
@@ -38,7 +38,7 @@ impl Recorder {
         }
     }
 
-    /// Takes an entry down.
+    /// Appends an entry.
     pub(crate) fn note(&self, process: Process, kind: Kind, action: Action, error: Option<String>) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
@@ -81,13 +81,13 @@ impl Recorder {
         result
     }
 
-    /// Takes down what a register was found to be.
+    /// Records a completed read of a register.
     pub(crate) fn read(&self, process: Process, register: Register, value: Option<u64>) {
         self.note(process, Kind::Invoke, Action::Read(register.clone(), None), None);
         self.note(process, Kind::Ok, Action::Read(register, value), None);
     }
 
-    /// Takes the beginning or end of a fault down.
+    /// Records the beginning or end of a fault, or a mark, which is an entry of the same form.
     pub(crate) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
         self.note(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
@@ -109,22 +109,22 @@ impl Recorder {
         self.aside(NOTE, note);
     }
 
-    /// The time of an entry that is taken down now.
+    /// The time since the start of the run.
     pub(crate) fn elapsed_ms(&self) -> i64 {
         i64::try_from(self.begun.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Whether the run has to end, as no machine could check much more.
+    /// Whether the history has exceeded its memory budget, so that the run must end.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// Looks at what there is so far.
+    /// Calls `look` with the entries so far.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&[Op]) -> T) -> T {
         look(&self.ops.lock())
     }
 
-    /// All of it, at the end.
+    /// Removes and returns all entries.
     pub(crate) fn take(&self) -> Vec<Op> {
         std::mem::take(&mut *self.ops.lock())
     }

@@ -1,9 +1,9 @@
 //! Relays between nodes that share the loopback, so that the network can fail without root.
 //!
-//! Each node listens on an address of its own below 127.0.0.0/8, and tells everybody the address of its
-//! relay instead. The relay knows the caller from the first bytes between nodes; whoever comes for the
-//! Kafka protocol, or only asks who is there, counts as a client. What is cut off stays open and hears nothing: bytes wait, as packets that
-//! are sent again and again do, and go on once the link is whole.
+//! Each node listens on its own address in 127.0.0.0/8, and advertises the address of its relay.
+//! The relay identifies a calling node by the first bytes of the RPC connection. Every other caller
+//! counts as a client. A connection on a cut link stays open: its bytes wait, as retransmitted
+//! packets would, and are delivered when the link heals.
 //!
 //! Invariants:
 //! - Bytes arrive in order and whole, or not at all.
@@ -25,34 +25,34 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-/// What a relay takes at one time from one side.
+/// The most bytes that a relay reads at once.
 const BUFFER_BYTES: usize = 16 * 1024;
 
 /// Buffers in flight in one direction, so that latency does not limit throughput.
 const BUFFERS_MAX: usize = 64;
 
-/// How long bytes wait that were lost on the way, until the sender tries again.
+/// The delay that simulates the retransmission of a lost packet.
 const RESEND: Duration = Duration::from_millis(200);
 
-/// Between two looks whether a node is back.
+/// How often a relay checks whether its node is back.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// How many blocks of addresses are tried: other runs may have some.
 const BLOCKS_TRIED: u8 = 20;
 
-/// The clients, as an end of a link. Nodes are numbered from 1 on.
+/// The number that stands for all clients in a link. Nodes are numbered from 1.
 const CLIENTS: usize = 0;
 
-/// What is wrong with the links.
+/// The current network faults.
 #[derive(Debug, Clone, Default)]
 struct Links {
-    /// From whom to whom nothing passes.
+    /// The pairs of sender and receiver between which nothing passes.
     cut: BTreeSet<(usize, usize)>,
     /// Bytes a second that a connection to this node carries.
     slow: BTreeMap<usize, u32>,
     /// The same for connections from other nodes only, and when that ends.
     slow_peers: BTreeMap<usize, (u32, Instant)>,
-    /// Of a hundred buffers to this node, so many are lost at first.
+    /// By node, the percentage of incoming buffers that are delayed as if they had been lost.
     lossy: BTreeMap<usize, u8>,
     /// One-way latency between nodes.
     latency: Duration,
@@ -69,20 +69,20 @@ impl Links {
     }
 }
 
-/// Ports of a run lie from here on, where neither services nor the kernel's own choice usually are: whoever
-/// listens on a port of all addresses has it on ours, too.
+/// The ports of a run. Services and ephemeral ports are usually outside this range, which matters
+/// because a listener on the wildcard address also takes the port on our addresses.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The relays of a cluster. Dropping them ends them.
 #[derive(Debug)]
 pub(super) struct Relays {
     block: u8,
-    /// Of the Kafka protocol; those between nodes and for operators follow.
+    /// The Kafka port. The RPC, admin and HTTP ports follow it.
     first_port: u16,
     links: Arc<watch::Sender<Links>>,
 }
 
-/// What a node is reached for.
+/// Whether a port serves clients or RPC between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Port {
     Clients,
@@ -139,7 +139,7 @@ impl Relays {
             let home = self.home(node);
             let relay = Relay { to: node, port, number, home, block: self.block };
             let links = self.links.subscribe();
-            // It ends with the sender of what is wrong.
+            // The task ends when the sender of `links` is dropped.
             drop(spawn::spawn("torture relay", relay.serve(listener, links)));
         }
         Ok(())
@@ -161,7 +161,7 @@ impl Relays {
         self.drop_packets(CLIENTS, to);
     }
 
-    /// So many of a hundred buffers to the node come late, as after a loss.
+    /// Delays `percent` percent of the buffers to the node, as a retransmission would.
     pub(super) fn lose_packets(&self, to: usize, percent: u8) {
         self.change(|links| {
             links.lossy.insert(to, percent);
@@ -193,7 +193,7 @@ impl Relays {
     }
 }
 
-/// The relay before one port of a node.
+/// The relay in front of one port of a node.
 #[derive(Debug, Clone)]
 struct Relay {
     to: usize,
@@ -235,7 +235,7 @@ impl Relay {
             let links = links.clone();
             let refused = refused.clone();
             drop(spawn::spawn("torture connection", async move {
-                // Both ends see how it ended.
+                // Other errors need no handling, because both peers see their connection close.
                 if let Err(error) = relay.join(socket, links).await
                     && error.kind() == io::ErrorKind::ConnectionRefused
                 {
@@ -253,7 +253,7 @@ impl Relay {
         TcpStream::connect((self.home.as_str(), self.number)).await
     }
 
-    /// Ties a caller to the node.
+    /// Identifies the caller, connects to the node, and copies bytes in both directions.
     async fn join(self, mut caller: TcpStream, links: watch::Receiver<Links>) -> io::Result<()> {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
@@ -284,7 +284,7 @@ impl Relay {
         tokio::try_join!(there, back).map(drop)
     }
 
-    /// The node that says to be reached at `rpc`. Other callers, such as commands, count as
+    /// The number of the node that advertises `rpc`. Other callers, such as commands, count as
     /// clients.
     fn caller(&self, rpc: &str) -> usize {
         let prefix = format!("127.78.{}.", self.block);
@@ -365,7 +365,7 @@ async fn deliver(
         if !latency.is_zero() && from != CLIENTS && to != CLIENTS {
             tokio::time::sleep_until(read_at + latency).await;
         }
-        // An end is heard of no sooner than anything else.
+        // A cut link delays a close or an error as it delays data.
         if !passes(&mut links, from, to).await {
             return Ok(());
         }

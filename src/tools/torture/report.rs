@@ -1,4 +1,4 @@
-//! What came of a run, for people: the lines that it ends with.
+//! The text summary that a run prints at its end.
 //!
 //! The report never says "good" of what was not checked.
 

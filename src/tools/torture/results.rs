@@ -4,7 +4,7 @@
 pub(crate) const MARK: &str = "run.txt";
 pub(crate) const MARK_LINE: &str = "results of purlin torture; the next run here removes them";
 
-/// What a run leaves beside what its nodes do.
+/// The files that a run writes, apart from the nodes' data and logs.
 pub(crate) const RESULTS: [&str; 5] = [MARK, HISTORY, EDN, PAGE, HEALTH_FILE];
 pub(crate) const HEALTH_FILE: &str = "health.json";
 pub(crate) const HISTORY: &str = "history.jsonl";

@@ -16,7 +16,7 @@ use std::time::Duration;
 const CONNECTIONS_MAX: usize = 512;
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: usize = 256 << 20;
-/// Smaller than S3's, so that short runs need several pages.
+/// The keys in a page of a listing. It is fewer than in S3, so short runs need several pages.
 const PAGE_KEYS: usize = 100;
 const NO_CHECKSUM: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is \
     required for Put Object requests with Object Lock parameters</Message>";
@@ -26,7 +26,8 @@ const NO_CHECKSUM: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-
 pub struct Request {
     /// `GET`, `HEAD`, `PUT`, `LIST`, or `DELETE`, also for a bulk delete.
     pub method: &'static str,
-    /// Without the bucket's name. The prefix of a listing, or the first key of a bulk delete.
+    /// The key without the bucket's name, the prefix of a listing, or the first key of a bulk
+    /// delete.
     pub key: String,
     pub access_key: String,
     pub has_checksum: bool,
@@ -122,7 +123,7 @@ impl Server {
         ]
     }
 
-    /// Also releases the requests that hang.
+    /// Sets the rule that decides each request's action, and releases the requests that hang.
     pub fn set_rule(&self, rule: impl Fn(&Request) -> Action + Send + Sync + 'static) {
         let mut state = self.shared.state.lock();
         state.rule = Some(Arc::new(rule));

@@ -1,4 +1,5 @@
-//! During a minority fault every partition accepts writes, and health agrees with the clients.
+//! Checks that every partition accepts writes during a minority fault, and that the health report
+//! agrees with what the clients saw.
 
 use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, CheckResults};

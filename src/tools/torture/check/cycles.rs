@@ -1,5 +1,4 @@
-//! Operations that contradict one another only together: circles of writes before writes, writes before
-//! their reads, and time.
+//! Finds cycles in the write-write, write-read and real-time dependencies between operations.
 
 use super::graph::{Graph, short_circles};
 use super::records::Records;
@@ -81,10 +80,10 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     check_log_against_time(records, results);
 }
 
-/// Whatever is known to be stored stands before all that is sent later.
+/// Checks that a record that is known to be stored precedes every record that is sent later.
 fn check_log_against_time(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {
-        // Of all offsets so far, the record that was sent last.
+        // Among the lower offsets, the record that was sent last.
         let mut latest: Option<(u64, i64, u64)> = None;
         let at: Vec<_> = versions.at.keys().collect();
         for same in at.chunk_by(|one, other| one.0 == other.0) {
@@ -112,7 +111,7 @@ fn check_log_against_time(records: &Records, results: &mut CheckResults) {
     }
 }
 
-/// Which transaction wrote a value before which, in one key.
+/// The write-write edges between transactions that wrote to the same key.
 fn writes_of_transactions(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
     let mut edges = Vec::new();
     for (key, versions) in &records.versions {
@@ -130,8 +129,8 @@ fn writes_of_transactions(records: &Records, nodes: &Nodes) -> Vec<(usize, usize
     edges
 }
 
-/// Who wrote what whom read. An operation of which nobody knows counts too: if something comes after it,
-/// somebody saw what it did.
+/// The edges from each record's writer to its readers. An indeterminate write counts too, because
+/// the read proves that it took effect.
 fn reads(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
     let edge = |seen: &super::records::Seen| {
         let sent = records.sent.get(&(seen.key, seen.value))?;
@@ -140,7 +139,7 @@ fn reads(records: &Records, nodes: &Nodes) -> Vec<(usize, usize)> {
     records.seen.iter().filter(|seen| !seen.has_failed).filter_map(edge).collect()
 }
 
-/// Circles in which time takes part: whoever had ended before another began comes before it.
+/// Finds cycles with real-time edges: an operation that ended before another began precedes it.
 ///
 /// Time is a chain of moments, one for each end: an operation leads to the moment of its end, and the
 /// last moment before its beginning leads to it.

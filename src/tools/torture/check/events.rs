@@ -23,7 +23,7 @@ pub(crate) struct PartitionIncarnation {
 /// A record that was read: its offset, id and key, and whether it is a tombstone.
 pub(crate) type Row = (i64, u64, u64, bool);
 
-/// What a reading may be held to.
+/// Where a reading came from, which decides how complete it must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Source {

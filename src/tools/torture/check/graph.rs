@@ -1,4 +1,4 @@
-//! What comes before what, and circles in it.
+//! A dependency graph of operations, and the search for cycles in it.
 
 use petgraph::algo::{astar, kosaraju_scc};
 use petgraph::graph::{DiGraph, NodeIndex};
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub(super) struct Graph(DiGraph<(), (), usize>);
 
 impl Graph {
-    /// Nodes without edges.
+    /// Creates a graph of `nodes` nodes without edges.
     pub(super) fn new(nodes: usize) -> Self {
         let mut graph = Self::default();
         for _ in 0..nodes {
@@ -20,7 +20,7 @@ impl Graph {
         graph
     }
 
-    /// One node more.
+    /// Adds a node and returns its number.
     pub(super) fn node(&mut self) -> usize {
         self.0.add_node(()).index()
     }
@@ -33,13 +33,14 @@ impl Graph {
     }
 }
 
-/// From each strongly connected component one circle, in its order. Nodes from `count` on are moments.
+/// Returns one short cycle from each strongly connected component. Nodes from `count` on stand for
+/// points in time, not for operations.
 pub(super) fn short_circles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
     let components = circles(graph);
     components.iter().map(|component| circle_of(graph, component, count)).collect()
 }
 
-/// A short circle within a component, through an edge between two operations: there is one in each.
+/// A short cycle within a component, through an edge between two operations.
 fn circle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
     let inside: BTreeSet<usize> = component.iter().copied().collect_tree();
     let mut operations = component.iter().copied().filter(|node| *node < count);

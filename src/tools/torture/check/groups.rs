@@ -1,4 +1,5 @@
-//! Groups: offsets that were committed stay, a partition has one owner, nothing is passed over.
+//! Checks consumer groups: committed offsets do not regress, a partition has one owner, and no
+//! record is skipped.
 
 use super::records::Records;
 use super::rising::Rising;
@@ -7,7 +8,7 @@ use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Va
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A key of a group.
+/// A group and one of its partitions.
 type GroupPartition = (String, Key);
 
 /// What is known to be committed, and the entry that says so.
@@ -22,7 +23,7 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
 /// A partition belongs to one member in each epoch, and nobody else can commit what is read of it.
 fn check_owners(ops: &[Op], results: &mut CheckResults) {
     let mut owners: BTreeMap<(&str, i32, Key), (&str, u64)> = BTreeMap::new();
-    // Who had a key in its highest epoch so far. An older owner may be late to say that it was one.
+    // The owner of each key in its highest epoch so far. An older owner may report late.
     let mut latest: BTreeMap<(&str, Key), (i32, Process, u64)> = BTreeMap::new();
     let mut committing: BTreeMap<Process, (Key, u64)> = BTreeMap::new();
     for op in ops {
@@ -73,10 +74,10 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
 struct Commits {
     known: Known,
     tried: BTreeMap<GroupPartition, Rising<LogOffset>>,
-    /// Offsets of which nobody knows whether they were committed, or will be.
+    /// The commits whose outcome is unknown.
     unknown: BTreeSet<(GroupPartition, LogOffset)>,
     open: BTreeMap<Process, Vec<(GroupPartition, LogOffset)>>,
-    /// Offsets that were told, each by the first entry.
+    /// The offsets that were fetched, each with the first entry that showed it.
     observed: BTreeMap<(GroupPartition, LogOffset), u64>,
     /// What the owners of each epoch committed.
     by_epoch: BTreeMap<GroupPartition, BTreeMap<i32, (LogOffset, u64)>>,
@@ -110,7 +111,7 @@ impl Commits {
         }
     }
 
-    /// Notes what the owner of an epoch committed. Nobody has the key in a later one before that is over.
+    /// Records a commit by the key's owner in an epoch. It precedes the owners of later epochs.
     fn raise_in_epoch(&mut self, of: &Offsets, owned: &Own, op: u64) {
         for (group_partition, offset) in partition_offsets(of)
             .filter(|(group_partition, _)| owned.from.contains_key(&group_partition.1))
@@ -121,7 +122,7 @@ impl Commits {
         }
     }
 
-    /// The most that was committed in epochs before this one.
+    /// The highest offset that was committed before `epoch`, and its entry.
     fn before_epoch(
         &self,
         group_partition: &GroupPartition,
@@ -141,17 +142,17 @@ impl Commits {
     }
 }
 
-/// What a member was told last, and what was known by then.
+/// A member's last assignment, and the commits that were known at that time.
 type LastReport<'a> = (Option<&'a Own>, Known);
 
-/// Whoever asks is told no less than what was acknowledged, or told to others, before the question; and
-/// whoever joins, or gets a key more, reads on from no earlier than that and than what earlier owners
-/// committed, and from no later than anybody tried to. Gives what is known at the end.
+/// Checks that an offset fetch returns at least what was acknowledged or fetched before it began. A
+/// key's new owner must start at or after that and the commits of earlier owners, and not beyond
+/// the highest attempted commit. Returns the commits that are known at the end.
 fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> Known {
     let mut commits = Commits::default();
     let mut requested: BTreeMap<Process, Known> = BTreeMap::new();
     let mut members: BTreeMap<Process, LastReport<'_>> = BTreeMap::new();
-    // A question that is repeated makes no further findings.
+    // A regression is reported once, however often it is fetched.
     let mut reported = BTreeSet::new();
     for op in ops {
         match (&op.action, op.kind) {
@@ -225,8 +226,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
     commits.known
 }
 
-/// Whoever gets a key begins where somebody committed, or with the first record: nothing lies between that
-/// and where it begins.
+/// Checks that a key's new owner skips no record after the highest attempted commit.
 fn check_start(
     op: &Op,
     own: &Own,

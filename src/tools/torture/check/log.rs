@@ -1,4 +1,4 @@
-//! One value to an offset, one offset to a value.
+//! Checks that each offset has one value, and each value one offset.
 
 use super::records::Records;
 use super::{Anomaly, CheckResults};

@@ -1,4 +1,4 @@
-//! What was acknowledged is there; what failed is not.
+//! Checks that acknowledged writes are read, and that failed writes are not.
 
 use super::records::Records;
 use super::{Anomaly, CheckResults};
@@ -50,7 +50,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
                     });
                 }
             }
-            // Part of a transaction of which another part is there.
+            // Another record of this indeterminate transaction was read, so it has committed.
             (Kind::Info, None) if was_all_read && is_torn => {
                 results.found(Anomaly::LostWrite, &[sent.invoked], || {
                     format!(
@@ -63,7 +63,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckRe
     }
 }
 
-/// What anybody read is there when all is read back: by the process that `last` is of.
+/// Checks that the final read, which the entry `last` began, has every value that was ever read.
 pub(super) fn check_gone(records: &Records, last: &Op, results: &mut CheckResults) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);

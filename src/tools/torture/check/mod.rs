@@ -1,8 +1,8 @@
 //! Checks a history.
 //!
-//! The definitions are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), and some that it lacks:
-//! groups, registers, high watermarks, service after healing. Each file has the checks that look at the
-//! same thing.
+//! The anomalies are those of Jepsen's Kafka workload (`jepsen.tests.kafka`), with more for groups,
+//! registers, high watermarks and service after healing. A mark is an entry in the form of a fault
+//! that records an observation. A caveat is a reason why a result is inconclusive.
 //!
 //! Invariants:
 //! - A finding names the entries of the history that contradict one another.
@@ -136,7 +136,7 @@ anomalies! {
 /// What a check found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// What it is.
+    /// The kind of anomaly.
     pub anomaly: Anomaly,
     /// The contradiction, for people.
     pub what: String,
@@ -144,14 +144,14 @@ pub struct Finding {
     pub ops: Vec<u64>,
     /// The first few of these entries, for people.
     pub shown: Vec<String>,
-    /// When the last of them was written: from then on it could be known.
+    /// The time of the last of these entries.
     pub time_ns: u64,
 }
 
-/// What to hold a cluster to, beside what always holds.
+/// The configurable limits that a cluster must meet.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// From the end of the last fault to the first write on every partition.
+    /// The longest time from the end of the last fault to the first write on each partition.
     pub recovery_ms_max: u64,
 }
 
@@ -166,19 +166,19 @@ impl Default for Bounds {
 pub struct CheckResults {
     /// How often each anomaly was found.
     pub counts: BTreeMap<Anomaly, usize>,
-    /// The first few of each.
+    /// The first few findings of each anomaly.
     pub findings: Vec<Finding>,
-    /// What there was to be checked.
+    /// The numbers of operations and records in the history.
     pub totals: Totals,
     /// Faults that were injected, by name, and how often.
     pub injected: BTreeMap<String, usize>,
-    /// Anomalies of which it says nothing, since nobody did what would show them.
+    /// The anomalies that no operation of this history could have revealed.
     pub unchecked: Vec<Anomaly>,
-    /// Why all this says less than it should, if it does.
+    /// The reasons why the result is inconclusive, if any.
     pub caveats: Vec<String>,
 }
 
-/// What a history holds.
+/// The counts of operations, records and faults in a history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Operations of clients.
@@ -187,7 +187,7 @@ pub struct Totals {
     pub acknowledged: u64,
     /// Records that certainly were not written.
     pub failed: u64,
-    /// Records of which nobody knows.
+    /// Records whose write has an unknown outcome.
     pub unknown: u64,
     /// Records that were read, each as often as it was.
     pub read: u64,
@@ -208,7 +208,7 @@ impl CheckResults {
         self.counts.keys().all(|anomaly| !anomaly.is_fault())
     }
 
-    /// How many faults there are, all together.
+    /// The number of findings that fail the run.
     #[must_use]
     pub fn faults(&self) -> usize {
         let faults = self.counts.iter().filter(|(anomaly, _)| anomaly.is_fault());
@@ -252,10 +252,10 @@ pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     service::check(ops, bounds, &starvation, &mut results);
     availability::check(ops, &starvation, &mut results);
     routine::check(ops, &starvation, &mut results);
-    // What was found was looked for.
+    // An anomaly that was found, or that a workload's own checker covers, is not unchecked.
     results.unchecked.retain(|name| !results.counts.contains_key(name) && !covered.contains(name));
     for finding in &mut results.findings {
-        // An entry is where its index says.
+        // An entry's index is its position in `ops`.
         let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));
         finding.time_ns = entries.clone().map(|op| op.time_ns).max().unwrap_or_default();
         finding.shown = entries.take(ENTRIES_SHOWN).map(Op::to_string).collect();

@@ -1,4 +1,4 @@
-//! Records are read and stored in order, within an operation and from one to the next.
+//! Checks that records are read and stored in order, within an operation and between operations.
 
 use super::records::{Records, Versions};
 use super::{Anomaly, CheckResults};
@@ -12,11 +12,11 @@ type Next = (usize, u64);
 pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let mut next: BTreeMap<(Process, Key), Next> = BTreeMap::new();
     let mut last_sent: BTreeMap<(Process, Key), (LogOffset, u64)> = BTreeMap::new();
-    // Members of a group of whom nobody said what they have: Jepsen's `subscribe`.
+    // The members whose assignment is unknown, as after Jepsen's `subscribe`.
     let mut vague = BTreeSet::new();
     for op in ops {
         match &op.action {
-            // Whoever keeps a key goes on where it stood.
+            // A reader continues from its position in each key that it keeps.
             Action::Assign(assign) if matches!(op.kind, Kind::Ok | Kind::Info) => {
                 vague.remove(&op.process);
                 let stays = |key: Key| !assign.from_start && assign.keys.contains(&key);
@@ -51,7 +51,7 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
                         check_rows(op, *key, rows, versions, before, &mut within, results);
                     }
                 }
-                // Whoever failed, or does not know, asks for the same once more.
+                // After a failed or indeterminate read, the reader fetches the same records again.
                 if op.kind == Kind::Ok {
                     next.extend(within.into_iter().map(|(key, at)| ((op.process, key), at)));
                 }
@@ -61,7 +61,8 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     }
 }
 
-/// `before` is what should come first, `within` what should come after the rows of this operation so far.
+/// Checks that the rows skip and repeat nothing. `before` is the rank that earlier operations
+/// expect next, and `within` the rank that this operation's earlier rows expect.
 fn check_rows(
     op: &Op,
     key: Key,
@@ -102,8 +103,7 @@ fn check_sends(
     last_sent: &mut BTreeMap<(Process, Key), (LogOffset, u64)>,
     results: &mut CheckResults,
 ) {
-    // Records that were merely sent together may each come late when nobody knows of them. Those of a
-    // transaction come with it, or never.
+    // Indeterminate sends may take effect in any order, unless they are in one transaction.
     let is_known = match op.kind {
         Kind::Ok => true,
         Kind::Info => matches!(op.action, Action::Txn(_)),
@@ -113,7 +113,7 @@ fn check_sends(
         return;
     }
     for (key, value, offset) in steps.iter().filter_map(Step::sent) {
-        // Where the broker did not tell, readers may have.
+        // If the broker returned no offset, a reader may have seen it.
         let read = || records.versions.get(&key)?.value_offsets(value).next();
         let Some(offset) = offset.or_else(read) else { continue };
         let before = last_sent.insert((op.process, key), (offset, op.index));

@@ -1,4 +1,4 @@
-//! The records of a history: who sent each, what became of it, where it stands, who read it.
+//! Indexes the records of a history by their sends, outcomes, offsets and reads.
 
 use super::{Totals, injection};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A record that was sent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sent {
-    /// The entry that says so, and the last one that is known of the operation.
+    /// The index of the entry that invoked the send. `ended` is the operation's last entry.
     pub(super) invoked: u64,
     pub(super) ended: u64,
     /// What became of the operation; [`Kind::Info`] if it never ended.
@@ -47,7 +47,7 @@ pub(super) struct Records {
     pub(super) sent: BTreeMap<(Key, Value), Sent>,
     pub(super) seen: Vec<Seen>,
     pub(super) versions: BTreeMap<Key, Versions>,
-    /// Who read each value, by the first entry.
+    /// The first entry that read each value.
     pub(super) readers: BTreeMap<(Key, Value), u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Registers: settings, topics, the last value of a compacted key, high watermarks.
+//! Checks registers (settings, topics, the last value of a compacted key) and high watermarks.
 //!
 //! No value is written twice to one register. So its values stand in one order, and two of them cannot each
 //! come before the other. One comes before another if anything of it (its write, or a read) had ended before
@@ -44,14 +44,14 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
     writes
 }
 
-/// The values of one register, and what comes before what: nodes of a graph are first the values, "nothing"
-/// before all, and then moments.
+/// The order of one register's values, as a graph. Node 0 is the unwritten state. The written
+/// values follow it, and then nodes for points in time, called moments.
 struct Story {
     values: Vec<Option<u64>>,
     /// For each value the entries that show it: its write, the first read, the last.
     shown: Vec<Vec<u64>>,
     graph: Graph,
-    /// The last moment for everybody.
+    /// The moment at which the latest operation ended.
     now: usize,
     /// The last moment of each node's reads.
     on_node: BTreeMap<i32, usize>,
@@ -73,14 +73,14 @@ impl Story {
         self.values.binary_search(&value).ok()
     }
 
-    /// Something begins, after all that had ended by `since`.
+    /// Records that an operation on `value` began after the moment `since`.
     fn begins(&mut self, value: Option<u64>, since: Option<usize>) {
         if let (Some(graph_node), Some(since)) = (self.graph_node(value), since) {
             self.graph.add(since, graph_node);
         }
     }
 
-    /// Something ends: a write, or a read of that node, if it was asked of one.
+    /// Records that a write or read of `value` ended. `node` is the broker that was read, if any.
     fn ends(&mut self, value: Option<u64>, node: Option<i32>) {
         let Some(graph_node) = self.graph_node(value) else { return };
         let moment = self.graph.node();
@@ -108,8 +108,7 @@ impl Story {
         shown.push(op);
     }
 
-    /// Values that each come before the others. One alone may well come before itself: it was read after it
-    /// was written.
+    /// Reports cycles of two or more values. A cycle of one value is only a read after its write.
     fn validate(&self, name: &str, results: &mut CheckResults) {
         for circle in circles(&self.graph) {
             let mut graph_nodes: Vec<usize> =
@@ -148,7 +147,7 @@ impl Story {
 fn check_registers(ops: &[Op], results: &mut CheckResults) {
     let writes = writes(ops);
     let mut stories: BTreeMap<&str, Story> = BTreeMap::new();
-    // Since which moment a question is open.
+    // The moment at which each open read began.
     let mut requested: BTreeMap<Process, Option<usize>> = BTreeMap::new();
     let none = BTreeMap::new();
     for op in ops {
@@ -198,10 +197,10 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
     }
 }
 
-/// A high watermark does not go back, but for a leader that does not know yet that it is none: its epoch
-/// is lower.
+/// Checks that no high watermark is below one reported before in the same or an earlier epoch. A
+/// deposed leader may report a lower one, because its epoch is lower.
 fn check_watermarks(ops: &[Op], results: &mut CheckResults) {
-    // For each key, by epoch, the highest that was told.
+    // The highest reported watermark, by key and epoch.
     let mut reported: BTreeMap<Key, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
     let mut requested: BTreeMap<Process, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
     for op in ops {

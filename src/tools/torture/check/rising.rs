@@ -1,24 +1,25 @@
-//! Whether something that nobody knows of may have taken effect after what came later.
+//! Helps to decide whether an indeterminate write may have taken effect after a later one.
 
-/// When something greater than all before was first tried.
+/// Each attempted value that exceeded all earlier ones, with the index of its entry.
 #[derive(Debug, Default)]
 pub(super) struct Rising<T>(Vec<(T, u64)>);
 
 impl<T: Ord + Copy> Rising<T> {
-    /// Takes down an attempt, with its entry. Entries come in their order.
+    /// Records an attempt to write `value` in the entry `op`. Calls must follow the history's
+    /// order.
     pub(super) fn note(&mut self, value: T, op: u64) {
         if self.0.last().is_none_or(|(most, _)| *most < value) {
             self.0.push((value, op));
         }
     }
 
-    /// The greatest that was tried.
+    /// The greatest attempted value.
     pub(super) fn most(&self) -> Option<T> {
         self.0.last().map(|(most, _)| *most)
     }
 
-    /// Whether `value`, first shown by entry `shown`, was there before anything greater was tried: it cannot
-    /// take effect after that once more.
+    /// Whether the entry `shown` observed `value` before any greater value was attempted. If so,
+    /// its write had already taken effect, and cannot explain a later regression.
     pub(super) fn was_before(&self, value: T, shown: Option<u64>) -> bool {
         let above = self.0.partition_point(|(tried, _)| *tried <= value);
         let above = self.0.get(above).map(|(_, op)| *op);

@@ -1,4 +1,4 @@
-//! Planned work costs no error, no stall and no alarm. Lost records are found as in every history.
+//! Checks that planned work causes no error, stall or alarm. The usual checks find lost records.
 
 use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, CheckResults, FINDINGS_KEPT, Finding, injection};
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The name of a mark whose text is an [`Event`] in JSON.
 pub(crate) const ROUTINE: &str = "routine";
 
-/// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
+/// How much longer a group may stall than a writer: the three heartbeats of a rebalance.
 pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The cause of a stall of the group.
@@ -36,9 +36,9 @@ const ALARM_WORDS: [&str; 10] = [
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
-    /// From here on, a majority and the applications run.
+    /// Opens a period in which a majority runs, so the applications must make progress.
     Open { keys: u32, stall_ms_max: u64 },
-    /// Until here.
+    /// Closes that period.
     Closed,
     /// From here until the next such event, these keys must accept writes, whether open or closed.
     Owed { keys: Vec<u32>, stall_ms_max: u64 },
@@ -46,13 +46,13 @@ pub(crate) enum Event {
     Error { role: String, retriable: bool, text: String },
     /// A client passed on an error that it could have retried.
     PassedOn { role: String, text: String },
-    /// An HTTP client has got nothing done for so long.
+    /// An HTTP client has made no progress for the time `waited`.
     Waited { role: String, waited: Duration },
     /// Health reported a finding.
     Finding { node: i64, code: String, message: String },
     /// A node logged a warning or an error.
     Logged { file: String, message: String },
-    /// A topic keeps another number of replicas than is due.
+    /// A topic has `found` replicas instead of the expected `due`.
     Factor { topic: String, is_chosen: bool, found: usize, due: usize },
     /// The operator could not finish a chore.
     Stuck(String),

@@ -1,4 +1,4 @@
-//! What a history has anything to say about. An anomaly that could not have shown is no good news.
+//! Finds the anomalies that a history could not have revealed, which are reported as unchecked.
 
 use super::{ALL, Anomaly, WATCHED};
 use crate::history::{Action, Kind, Op, Step};
@@ -9,7 +9,7 @@ struct Scope {
     has_sends: bool,
     has_failed_sends: bool,
     has_reads: bool,
-    /// Reads while the run went on, not only of everything in the end.
+    /// Whether records were read before the faults ended, and not only in the final read.
     has_polls: bool,
     has_transactions: bool,
     has_owners: bool,
@@ -81,7 +81,7 @@ impl Scope {
     }
 }
 
-/// The anomalies that could not have shown, or only some of them.
+/// The anomalies that the history could not have revealed, or only in part.
 pub(super) fn unchecked(ops: &[Op], was_all_read: bool) -> Vec<Anomaly> {
     let scope = Scope { was_all_read, ..Scope::of(ops) };
     Anomaly::ALL.iter().copied().filter(|anomaly| !scope.has(*anomaly)).collect()

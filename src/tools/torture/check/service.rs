@@ -1,4 +1,5 @@
-//! After everything is mended, the cluster serves: every process runs, every partition takes writes.
+//! Checks that a healed cluster serves: every process runs, and every partition accepts writes. It
+//! also names the marks, which are entries in the form of a fault that record an observation.
 
 use super::http::HTTP;
 use super::routine::ROUTINE;
@@ -12,39 +13,39 @@ use std::time::Duration;
 /// The name of the fault whose end is the end of all faults.
 pub(crate) const ALL: &str = "all";
 
-/// Faults that are none of ours: a process ended by itself, or does not come back.
+/// Marks that a process ended by itself, or did not start or stop in time.
 pub(crate) const DOWN: &str = "down";
 
-/// Nor this: a cluster that nothing is wrong with any more did not let everything be read back.
+/// Marks that the final read failed on a healed cluster.
 pub(crate) const UNREADABLE: &str = "unreadable";
 
-/// Nor this: such a cluster has replicas that do not catch up.
+/// Marks that replicas of a healed cluster did not catch up.
 pub(crate) const UNSYNCED: &str = "unsynced";
 
-/// Nor this: the cluster did not become healthy after a composed fault.
+/// Marks that the cluster did not recover from a composed fault, or did not report it.
 pub(crate) const UNHEALTHY: &str = "unhealthy";
 
-/// Nor this: a client stayed on an isolated minority, although it could reach the majority.
+/// Marks that a client stayed on an isolated minority, although it could reach the majority.
 pub(crate) const STRANDED: &str = "stranded";
 
-/// Nor this: a node called a committed offset out of range.
+/// Marks that a node called a committed offset out of range.
 pub(crate) const RESET: &str = "reset";
 
-/// Nor this: a commit was acknowledged after a newer producer had aborted the transaction.
+/// Marks that a commit was acknowledged after a newer producer had aborted the transaction.
 pub(crate) const UNFENCED: &str = "unfenced";
 
-/// Nor this: a replica served a batch that is corrupt.
+/// Marks that a replica served a corrupt batch.
 pub(crate) const CORRUPT_READ: &str = "corrupt-read";
 
-/// Nor this: a backup of a healed cluster failed, or a complete snapshot did not restore.
+/// Marks that a backup of a healed cluster failed, or a complete snapshot did not restore.
 pub(crate) const BAD_BACKUP: &str = "bad-backup";
-/// A mirror stopped, differs from its source, or cannot be promoted.
+/// Marks that a mirror stopped, differs from its source, or cannot be promoted.
 pub(crate) const BAD_MIRROR: &str = "bad-mirror";
 
-/// Nor this: the replica audit found a difference, or did not pass after healing.
+/// Marks that the replica audit found a difference, or did not pass after healing.
 pub(crate) const AUDIT_ALARM: &str = "audit-alarm";
 
-/// Nor this: retention deleted records that were not due.
+/// Marks that retention deleted records that were not due.
 pub(crate) const EXPIRED: &str = "expired";
 
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
@@ -85,19 +86,19 @@ fn is_timeout(mark: &Fault) -> bool {
 /// An entry that only the report reads.
 pub(crate) const NOTE: &str = "note";
 
-/// Not a fault either: what could not be read back in the end, so that nothing follows from its absence.
+/// Marks that the final read of an external cluster failed, so missing records prove nothing.
 pub(crate) const UNREAD: &str = "unread";
 
-/// Nor this: why the run says less than it should.
+/// Marks a reason why the run is inconclusive.
 pub(crate) const CAVEAT: &str = "doubt";
 
-/// The run itself, from its beginning to its end. A history that lacks the end was cut off.
+/// Marks the beginning and the end of the run. A history without the end was cut off.
 pub(crate) const RUN: &str = "run";
 
-/// That the processes of the nodes are watched: else nobody knows whether one ended.
+/// Marks that the run watches the nodes' processes, and so would notice if one ended.
 pub(crate) const WATCHED: &str = "watched";
 
-/// Whether something was done to the cluster, and not only told of it.
+/// Whether the entry is an action on the cluster, and not a mark.
 pub(crate) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
         && ![
@@ -107,7 +108,7 @@ pub(crate) fn is_done(fault: &Fault) -> bool {
         .contains(&fault.name.as_str())
 }
 
-/// What an entry begins to do to the cluster, if it does.
+/// The fault that this entry injects, if any.
 pub(crate) fn injection(op: &Op) -> Option<&Fault> {
     match &op.action {
         Action::Fault(fault) if fault.begins && is_done(fault) => Some(fault),
@@ -124,7 +125,7 @@ fn is_cut_off(ops: &[Op]) -> bool {
     ops.iter().rev().find_map(begins).unwrap_or_default()
 }
 
-/// Notes why the history says little. True when everything was read back.
+/// Collects the caveats of the history. Returns whether everything was read back.
 pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     let mut was_all_read = true;
     let is_open = is_cut_off(ops);
@@ -148,7 +149,7 @@ pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     was_all_read && !is_open
 }
 
-/// Who read everything back in the end, in the history of a run: the last that began with the first records.
+/// The entry that began the final read of a finished run: the last assignment from the start.
 pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     let is_ended =
         |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == RUN && !fault.begins);

@@ -15,10 +15,10 @@ use std::time::Duration;
 /// An entry whose text is a [`CpuWait`] in JSON.
 pub(crate) const CPU_WAIT: &str = "cpu-wait";
 
-/// A sample is starved from this wait on. That leaves its 5 ms of work a twentieth of a core.
+/// A sample with at least this wait is starved: its 5 ms of work got a twentieth of a core.
 const STARVED_WAIT_MS: u64 = 100;
 
-/// How far back a finding looks that does not say when its wait began.
+/// The assumed length of a wait whose beginning is not recorded.
 const LOOK_BACK: Duration = Duration::from_secs(30);
 
 const CAVEAT_PREFIX: &str = "the machine was starved of CPU";

@@ -36,7 +36,7 @@ const EXPECTED: [&str; 21] = [
     "write indeterminate",
 ];
 
-/// The same in a run with a bucket.
+/// Further such states in a run with a bucket.
 const EXPECTED_TIERED: [&str; 22] = [
     "bucket fault hit a DELETE",
     "bucket fault hit a GET",
@@ -277,7 +277,7 @@ impl Replay {
                 results.found(Anomaly::LostWrite, &[*entry], || what);
             }
         }
-        // The final check examines each of these again, by all that the others showed.
+        // `check_all` validates each of these again, against what all the others showed.
         for view in self.views {
             self.model.observe(view);
         }

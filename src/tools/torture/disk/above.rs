@@ -1,6 +1,6 @@
-//! A real file system above a disk that forgets: its blocks lie in one file there, behind a loop device. A
-//! flush of the device arrives as a sync of that file, and after a power cut the file system recovers
-//! first, as it would on a machine.
+//! A real file system on the simulated disk. Its blocks are in one file there, behind a loop
+//! device. A flush of the device arrives as a sync of that file, and after a power cut the file
+//! system recovers as it would on a real machine.
 
 use super::BUSY_MAX;
 use std::fs::File;
@@ -29,12 +29,12 @@ impl FileSystem {
         }
     }
 
-    /// What a fault lacks that such a file system does not live through.
+    /// The requirement to report for a fault that cannot run under this file system.
     pub(crate) fn absence(self) -> String {
         format!("a disk without {}", self.name())
     }
 
-    /// How to make one, quickly: few inodes, nothing left for the kernel to do later.
+    /// The `mkfs` command and its arguments, chosen to be fast and to leave no background work.
     fn maker(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Self::Ext4 => (
@@ -64,7 +64,7 @@ pub(super) struct Above {
 
 /// Runs a program, with what it says as the error.
 fn run(command: &mut Command) -> io::Result<()> {
-    // Some of what it says is read.
+    // Callers match the error text, so the locale is fixed.
     let output = command.env("LC_ALL", "C").stdin(Stdio::null()).output()?;
     if output.status.success() {
         return Ok(());
@@ -75,7 +75,7 @@ fn run(command: &mut Command) -> io::Result<()> {
 }
 
 impl Above {
-    /// Makes one in the directory `below`, and mounts it at `at`.
+    /// Creates the file system's image in the directory `below`, and mounts it at `at`.
     pub(super) fn make(kind: FileSystem, below: &Path, at: &Path) -> io::Result<Self> {
         let above = Self { kind, image: below.join("image"), at: at.to_owned() };
         File::create_new(&above.image)?.set_len(DEVICE_BYTES)?;
@@ -85,7 +85,7 @@ impl Above {
             let needs = format!("{program} makes the file system (apt-get install {package})");
             io::Error::new(error.kind(), format!("{error}; {needs}"))
         })?;
-        // Neither its blocks nor its name may go with the first cut.
+        // The image and its name must survive the first power cut.
         File::open(&above.image)?.sync_all()?;
         File::open(below)?.sync_all()?;
         above.mount()?;

@@ -1,5 +1,5 @@
-//! One file: its bytes as they are now, in a file of the store, and what it takes to go back to
-//! what was synced.
+//! The content of one simulated file: its current bytes, in a backing file, and an undo log back to
+//! the last sync.
 //!
 //! Each unsynced change keeps what it replaced. A power cut undoes all of them, last first, learns
 //! the new bytes on the way, and does again those that survive.
@@ -13,11 +13,11 @@ use std::os::unix::fs::FileExt as _;
 /// What a power cut does with a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// Not synced: chance decides.
+    /// The change is not synced, so it survives or not at random.
     Open,
-    /// Synced, but behind one that a failed sync has doomed.
+    /// The change is synced. It stays in the undo log because an earlier one is doomed.
     Kept,
-    /// A sync that should have kept it failed.
+    /// The change is lost, because the sync that covered it failed.
     Doomed,
 }
 
@@ -120,8 +120,9 @@ impl Content {
         }
     }
 
-    /// What is left after a power cut is durable then. The disk writes whole sectors of that size. Without chance, all that is not synced goes.
-    /// Gives how many changes were lost, whole or in part.
+    /// Simulates a power cut on a disk with sectors of `sector` bytes. What survives is durable.
+    /// Without `chance`, every unsynced change is lost. Returns how many changes were lost, whole
+    /// or in part.
     ///
     /// # Errors
     /// Those of the store.
@@ -144,7 +145,7 @@ impl Content {
         Ok(lost)
     }
 
-    /// Back to what was synced. Gives the changes with their new bytes, first one first.
+    /// Reverts to the synced state. Returns the undone changes with their new bytes, oldest first.
     fn undo(&mut self) -> io::Result<Vec<Again>> {
         let mut again = Vec::new();
         for (change, _) in std::mem::take(&mut self.unsynced).into_iter().rev() {
@@ -193,7 +194,7 @@ impl Content {
             }
             1 => {
                 let kept = chance.below(bytes.len() as u64);
-                // A disk of blocks tears nothing but between them.
+                // A disk with large blocks tears a write only after a whole number of blocks.
                 let kept = if sector > SECTOR_BYTES { kept - kept % sector } else { kept };
                 self.put(
                     position,
@@ -238,7 +239,7 @@ impl Content {
     }
 }
 
-/// Which of a row of unsynced changes survive: none, all, the first ones, or loose ones.
+/// Decides which unsynced changes survive: none, all, a prefix, or a random subset (`loose`).
 pub(super) struct Survival<'a> {
     chance: Option<&'a mut Seeded>,
     first: usize,
@@ -271,10 +272,9 @@ impl<'a> Survival<'a> {
         self.seen <= self.first
     }
 
-    /// The chance that decides on, for what may be torn.
+    /// The random source for tearing the current change, or `None` if it must stay whole.
     pub(super) fn chance(&mut self) -> Option<&mut Seeded> {
-        // Of a row that survives whole, or as far as it goes, only the loose kind is torn too, and
-        // the last of the first ones.
+        // Any change of a random subset may be torn, but only the last change of a prefix.
         if self.loose || self.seen == self.first { self.chance.as_deref_mut() } else { None }
     }
 }

@@ -39,12 +39,12 @@ use volume::Volume;
 pub use above::FileSystem;
 pub use volume::{Fault, Losses, On};
 
-/// How much a power cut takes.
+/// How much unsynced data a power cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
     /// All that was not synced.
     Everything,
-    /// What the seed says.
+    /// A random part, which the seed selects.
     Seeded(u64),
 }
 
@@ -64,7 +64,7 @@ fn lock(volume: &Shared) -> MutexGuard<'_, Volume> {
     volume.lock()
 }
 
-/// What a disk below a real file system writes whole or not at all.
+/// The unit of atomic writes when the disk carries a real file system.
 const BLOCK_BYTES: u64 = 4096;
 
 /// How long a disk may still be in use after the cut.
@@ -95,7 +95,7 @@ impl PowerDisk {
     /// # Errors
     /// When the programs for that are missing, and those of mounting.
     pub fn format(&mut self, kind: FileSystem, at: &Path) -> io::Result<()> {
-        // Its own superblock must not be torn: no disk of today would.
+        // The file system's superblock must not be torn, which no current disk would do.
         lock(&self.volume).sector_bytes = BLOCK_BYTES;
         self.above = Some(above::Above::make(kind, &self.at, at)?);
         Ok(())
@@ -119,8 +119,8 @@ impl PowerDisk {
         &self.at
     }
 
-    /// From now on every request fails: the moment of the cut. Whoever wants processes to die at
-    /// that moment kills them first, since a real one takes them along.
+    /// Cuts the power, so that every request fails from now on. A real cut also ends the processes,
+    /// so the caller should kill them first.
     pub fn power_off(&self) {
         lock(&self.volume).power_off();
     }
@@ -141,7 +141,7 @@ impl PowerDisk {
         Ok(losses)
     }
 
-    /// Unmounts it for good, and leaves its files where it was, under their names, for people to look at.
+    /// Unmounts the disk, and moves its files to the mount point as plain files, for inspection.
     ///
     /// # Errors
     /// When it is still in use, and those of the store.
@@ -158,7 +158,7 @@ impl PowerDisk {
         let Some(session) = self.session.take() else { return Ok(()) };
         let is_off = self.umount_when_idle()?;
         match if is_off { session.join() } else { session.umount_and_join() } {
-            // The kernel's word for a file system that was unmounted while the next request was awaited.
+            // The kernel reports this if the unmount came while the session waited for a request.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => Ok(()),
             result => result,
         }
@@ -195,7 +195,7 @@ impl PowerDisk {
         lock(&self.volume).syncs_hang = hang;
     }
 
-    /// Lets operations fail from now on, until it is lifted.
+    /// Makes the requests that match `fault` fail, until the faults are lifted.
     pub fn inject(&self, fault: Fault) {
         lock(&self.volume).faults.push(fault);
     }

@@ -1,4 +1,4 @@
-//! The kernel's requests, handed over to the volume.
+//! The FUSE adapter, which passes the kernel's requests to the volume.
 
 use super::volume::{Attributes, ROOT};
 use super::{Shared, lock};
@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// How long the kernel may keep what it was told: only it changes anything.
+/// How long the kernel may cache entries and attributes. All changes go through it.
 const KEEP: Duration = Duration::from_secs(3600);
 
 /// How often a hung sync checks whether it was released.
@@ -48,7 +48,7 @@ impl Served {
         Self { volume, lists: Mutex::default() }
     }
 
-    /// Does what a slow disk takes its time for; other requests are served meanwhile.
+    /// Runs `sync` after any injected delay or hang. Other requests are served meanwhile.
     fn after_delay(&self, sync: impl FnOnce() + Send + 'static) {
         let delay = lock(&self.volume).sync_delay;
         if delay.is_zero() && !lock(&self.volume).syncs_hang {
@@ -93,7 +93,7 @@ fn kind(is_dir: bool) -> FileType {
     if is_dir { FileType::Directory } else { FileType::RegularFile }
 }
 
-/// An error of the volume as the kernel's. One of the store that has no number gets that of its kind.
+/// Converts an error to an `errno`, by its kind if it has no OS code.
 fn number(error: io::Error) -> Errno {
     Errno::from(error)
 }
@@ -291,12 +291,12 @@ impl Filesystem for Served {
     }
 
     fn getxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, reply: ReplyXattr) {
-        // There are none. The kernel does not ask again.
+        // Extended attributes are not supported. After `ENOSYS` the kernel stops asking.
         reply.error(Errno::ENOSYS);
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        // Closing a file keeps nothing.
+        // Closing a file makes nothing durable.
         reply.ok();
     }
 
@@ -328,7 +328,7 @@ impl Filesystem for Served {
     ) {
         let lists = self.lists.lock();
         let Some(names) = lists.open.get(&fh.0) else { return reply.error(Errno::EBADF) };
-        // Nobody asks for the parent's number.
+        // No caller uses the parent's inode number, so the root stands in for it.
         let dots = [(OsString::from("."), ino.0, true), (OsString::from(".."), ROOT, true)];
         let all = dots.iter().chain(names).zip(1..);
         for ((name, ino, is_dir), next) in all.skip(usize::try_from(offset).unwrap_or(usize::MAX)) {

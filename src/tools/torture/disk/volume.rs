@@ -1,5 +1,4 @@
-//! What is on the disk: files, directories, and the names in them as they are and as they are
-//! durable.
+//! The state of the simulated disk: its files, and its directories' current and durable names.
 //!
 //! A directory has two lists of names: the one that everybody sees, and the one that a power cut
 //! goes back to, with the changes that lead from the second to the first. A file or directory
@@ -133,7 +132,7 @@ struct Inode {
     kind: Kind,
     mode: u16,
     changed_ms: i64,
-    /// Where it was put last, for paths in faults.
+    /// The directory that held it last, from which the path for matching faults is built.
     parent: Ino,
     name: OsString,
     open: u64,
@@ -156,10 +155,10 @@ pub(super) struct Attributes {
     pub(super) changed_ms: i64,
 }
 
-/// What a disk writes whole or not at all, unless it is told otherwise.
+/// The default unit of atomic writes.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
-/// All of a disk.
+/// The state of a simulated disk. `store` is the real directory that holds the files' bytes.
 #[derive(Debug)]
 pub(super) struct Volume {
     store: PathBuf,
@@ -179,7 +178,7 @@ pub(super) struct Volume {
     pub(super) bytes_max: Option<u64>,
     /// Syncs that succeeded.
     pub(super) syncs: u64,
-    /// What it writes whole or not at all.
+    /// The unit of atomic writes.
     pub(super) sector_bytes: u64,
 }
 
@@ -257,7 +256,7 @@ impl Volume {
         names.iter().rev().collect()
     }
 
-    /// Fails when a fault waits for this.
+    /// Fails if an injected fault matches this request.
     fn meet_fault(&mut self, on: On, ino: Ino) -> io::Result<()> {
         if self.faults.is_empty() {
             return Ok(());
@@ -283,10 +282,10 @@ impl Volume {
         self.syncs_hang = false;
     }
 
-    /// What the kernel wants to know.
+    /// Returns the attributes of a file or directory.
     ///
     /// # Errors
-    /// When it is not there, or the power is off; so with all that follow.
+    /// When the inode does not exist, or the power is off. The same holds for the methods below.
     pub(super) fn attributes(&mut self, ino: Ino) -> io::Result<Attributes> {
         let inode = self.inode(ino)?;
         let (is_dir, length) = match &inode.kind {
@@ -628,7 +627,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Names and parents, after a cut took some back.
+    /// Recomputes each inode's name and parent after a power cut has undone changes.
     fn settle_parents(&mut self) {
         let mut links = Vec::new();
         for (parent, inode) in &self.inodes {
@@ -676,7 +675,8 @@ impl Dir {
         }
     }
 
-    /// What is left after a power cut. Both halves of a move share their fate, which `moves` keeps.
+    /// Applies a power cut, and returns the number of lost changes. `moves` records whether each
+    /// move survived, so that both of its halves agree.
     fn crash(&mut self, chance: Option<&mut Seeded>, moves: &mut BTreeMap<u64, bool>) -> u64 {
         let changes = std::mem::take(&mut self.unsynced);
         let mut survival = Survival::new(chance, changes.len());

@@ -1,10 +1,9 @@
 //! Histories as EDN, for Jepsen's own checker (`jepsen.tests.kafka/checker`).
 //!
-//! That checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis; what it
-//! does not know is left out, and the rest is numbered anew. It takes an operation for one thing, so
-//! records of a burst that were not acknowledged with the others stand as operations of their own, by
-//! processes of their own. The keys that a member of a group may have got or lost since its last poll are told
-//! with the next one, as `:rebalance-log`.
+//! That checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis. Other
+//! entries are left out, and the rest are renumbered. It allows one outcome for an operation, so
+//! each indeterminate record of a burst becomes an operation of a new process. The keys that a
+//! group member may have gained or lost are listed with its next poll, as `:rebalance-log`.
 
 use super::{Action, Assign, Key, Kind, Op, Process, Step};
 use purlin_base::ordered::CollectTree as _;
@@ -35,7 +34,7 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// For each burst of sends where it begins: how it ended.
+/// Maps the position of each burst's invocation to its completion.
 fn outcomes(ops: &[Op]) -> BTreeMap<usize, &Op> {
     let mut open: BTreeMap<Process, usize> = BTreeMap::new();
     let mut outcomes = BTreeMap::new();
@@ -58,7 +57,7 @@ fn outcomes(ops: &[Op]) -> BTreeMap<usize, &Op> {
 struct Writer<'a, Out> {
     out: &'a mut Out,
     index: u64,
-    /// The next process for a record that stands alone.
+    /// The next unused process number, for an indeterminate record.
     loose: u32,
     owned: BTreeMap<Process, (i32, BTreeSet<Key>)>,
     moved: BTreeMap<Process, BTreeSet<Key>>,
@@ -101,16 +100,16 @@ impl<Out: Write> Writer<'_, Out> {
             }
             _ => return Ok(()),
         };
-        // Jepsen's nemesis only ever informs.
+        // In Jepsen, every entry of the nemesis has the type `info`.
         let kind = if op.process == Process::Nemesis { Kind::Info } else { op.kind };
         self.line(op, op.process, kind, &value, &more)
     }
 
-    /// Records that were sent together: those that share a fate stay together.
+    /// Writes a burst of sends. The records with a definite outcome stay in one operation.
     fn burst(&mut self, op: &Op, steps: &[Step], outcome: Option<&Op>) -> io::Result<()> {
         let all = |steps: &[Step], kind| vector(steps.iter().map(|one| step(one, kind)));
         if op.kind != Kind::Invoke {
-            // What became of nothing was told at the beginning.
+            // Indeterminate records were already written with the invocation.
             let is_reported = op.kind == Kind::Info;
             return match is_reported {
                 true => Ok(()),

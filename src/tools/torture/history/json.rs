@@ -1,4 +1,4 @@
-//! Histories as JSON lines, both ways.
+//! Reads and writes histories as JSON lines.
 //!
 //! One operation a line, with Jepsen's field names: `index`, `time`, `process`, `type`, `f`, `value`,
 //! `error`. What `value` holds follows from `f`; `docs/contributing/TORTURE.md` lists it.
@@ -12,7 +12,7 @@ use std::io::{self, BufRead, Write};
 /// Why a history cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file.
+    /// Reading the input failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// A line is not an operation.
@@ -23,7 +23,7 @@ pub enum Error {
         /// What is wrong.
         why: String,
     },
-    /// Something is missing, or in another order.
+    /// An entry is missing or out of order.
     #[error("the history is corrupt: line {line} has entry {found}, where {expected} should be")]
     Corrupt {
         /// Counted from 1.
@@ -47,7 +47,7 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Far above any operation. A line is parsed into a tree of up to 32 times its size.
+/// The longest line, far above any real one. Parsing takes up to 32 times a line's size.
 const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Reads a history. Empty lines are left out.

@@ -43,20 +43,20 @@ pub type LogOffset = i64;
 pub enum Process {
     /// A client.
     Client(u32),
-    /// Whoever breaks and mends things.
+    /// The process that injects and heals faults.
     Nemesis,
 }
 
 /// What an entry says of its operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// It begins.
+    /// The operation begins.
     Invoke,
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It certainly did not, and never will.
+    /// The operation did not take effect, and never will.
     Fail,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Info,
 }
 
@@ -65,9 +65,9 @@ pub enum Kind {
 pub enum Step {
     /// A record is sent.
     Send {
-        /// Where to.
+        /// The partition that it is sent to.
         key: Key,
-        /// Which.
+        /// The record's value.
         value: Value,
         /// Where it was stored, once that is known.
         offset: Option<LogOffset>,
@@ -87,9 +87,9 @@ pub enum Action {
     Assign(Assign),
     /// The process reads its share of these keys, as a member of a group.
     Subscribe(Vec<Key>),
-    /// The client is dropped without a good-bye; the process does nothing any more.
+    /// The client ends, and its process does nothing more.
     Crash,
-    /// A member learnt what it has from now on.
+    /// A group member received a new assignment.
     Own(Own),
     /// Offsets are committed.
     Commit(Offsets),
@@ -97,7 +97,7 @@ pub enum Action {
     Committed(Offsets),
     /// A register is written.
     Write(Register, u64),
-    /// A register is read. Nothing: it was never written, or nobody answered.
+    /// A register is read. The value is `None` if it was never written, or without a response.
     Read(Register, Option<u64>),
     /// The high watermark of a key is asked for.
     Watermark(Watermark),
@@ -114,7 +114,7 @@ pub struct Assign {
     pub from_start: bool,
 }
 
-/// What a member of a group has.
+/// The assignment of a group member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Own {
     /// The group.
@@ -136,16 +136,16 @@ pub struct Offsets {
     pub offsets: BTreeMap<Key, LogOffset>,
 }
 
-/// Something with one value at a time, written by one process with growing values.
+/// Something that has one value at a time. No value is written to it twice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Register {
     /// Its name, such as a topic's setting.
     pub name: String,
-    /// The node that was asked, which may be behind the others; none when nobody may be.
+    /// The node that was read, which may lag. `None` means that the read must be up to date.
     pub node: Option<i32>,
 }
 
-/// A high watermark, or the question for it.
+/// A request for a high watermark, or its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
     /// The key.
@@ -161,7 +161,7 @@ pub struct Fault {
     pub name: String,
     /// To whom, and how, for people.
     pub what: String,
-    /// Whether it begins; else it ends.
+    /// Whether the entry is the fault's beginning, and not its end.
     pub begins: bool,
 }
 
@@ -172,11 +172,11 @@ pub struct Op {
     pub index: u64,
     /// Nanoseconds since the start of the run.
     pub time_ns: u64,
-    /// Who.
+    /// The process that performed the operation.
     pub process: Process,
-    /// Beginning or end.
+    /// Whether the operation begins here, or how it ended.
     pub kind: Kind,
-    /// What.
+    /// What the operation does.
     pub action: Action,
     /// Why it did not end well.
     pub error: Option<String>,

@@ -1,10 +1,10 @@
-//! Entries as a line for people.
+//! Formats an entry of a history as one readable line.
 
 use super::{Action, Key, LogOffset, Op, Process, Step, Value};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Records that are written out; more are counted.
+/// The most records that are listed in full. A longer list is abbreviated.
 const RECORDS_SHOWN: usize = 6;
 
 impl fmt::Display for Op {
@@ -98,7 +98,7 @@ fn record((key, value, offset): (Key, Value, Option<LogOffset>)) -> String {
     }
 }
 
-/// All of few, the first and the last of many.
+/// Joins a short list. Of a long one it shows the first item, the last and the count.
 fn some(all: &[String]) -> String {
     match all {
         [first, .., last] if all.len() > RECORDS_SHOWN => {

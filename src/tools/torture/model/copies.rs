@@ -12,7 +12,7 @@ pub struct CopyStart {
     /// The source's partition.
     pub partition: Partition,
     pub start: i64,
-    /// When it had been read.
+    /// The time at which `start` had been read.
     pub at: Time,
     /// The copy may follow the deletions that clients sent until this time.
     pub follows_until: Time,

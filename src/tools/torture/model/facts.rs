@@ -14,7 +14,7 @@ pub struct Partition {
     pub index: i32,
 }
 
-/// What a partition may delete unasked. The default is nothing.
+/// What a partition may delete without a client's request. The default is nothing.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Policy {
     /// For a compacted topic, `delete.retention.ms`.
@@ -91,8 +91,8 @@ pub struct View {
     /// The offset after the last one that was read or skipped.
     pub end: i64,
     pub reach: Reach,
-    /// It claims to be one state of the partition, as a replica's files or a backup do. Otherwise
-    /// it is a series of fetches, which compaction may overtake.
+    /// Whether the view is one state of the partition, as a replica's files or a backup are.
+    /// Otherwise it is a series of fetches, which compaction may overtake.
     pub snapshot: bool,
     pub records: Vec<Seen>,
 }

@@ -31,7 +31,7 @@ pub struct Seek {
     pub observer: String,
     pub partition: Partition,
     pub timestamp: i64,
-    /// -1 for none.
+    /// The offset that the look-up returned, or -1 for none.
     pub found: i64,
     /// Offsets and timestamps of some records that the log held before and after the look-up.
     pub records: Vec<(i64, i64)>,

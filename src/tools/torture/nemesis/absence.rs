@@ -28,7 +28,7 @@ const HEAD_START: Duration = Duration::from_secs(10);
 /// The default node timeout.
 const USUAL_TIMEOUT_MS: u64 = 900_000;
 
-/// Pause between two looks of the operator.
+/// The pause between two checks of the health report's advice.
 const ADVICE_EVERY: Duration = Duration::from_secs(3);
 
 /// What happens to the victim while the complete replica is away.
@@ -37,9 +37,10 @@ enum Harm {
     EpochStarts,
     WalTail,
     AnyFiles,
-    /// To a snapshot of its last run. The metadata stays: only the late voter could reveal its rollback.
+    /// The partitions are rolled back to a snapshot of the victim's last run. The metadata stays,
+    /// because only the late voter could reveal its rollback.
     PartitionRollback,
-    /// To a copy from before a restart that the other nodes saw.
+    /// All data is rolled back to a copy from before a restart that the other nodes saw.
     Rollback,
 }
 
@@ -63,7 +64,7 @@ impl Nemesis {
         if self.settle().await.is_err() {
             return Ok(None);
         }
-        // Clients still reach it, and leave uncommitted records where it leads.
+        // Clients still reach the isolated node, and leave uncommitted records where it leads.
         for other in self.all_but(behind) {
             self.site.links.cut(behind, other)?;
         }
@@ -104,7 +105,8 @@ impl Nemesis {
         self.reunite().await
     }
 
-    /// A learner replaces a dead voter, and all crash. That voter starts, with the victim from before.
+    /// A learner replaces a dead voter, and all nodes crash. The old voter then starts first,
+    /// together with an older copy of the victim.
     pub(super) async fn revive_old_quorum(&mut self) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim();
         let mut voters = self.voters().await;
@@ -120,7 +122,7 @@ impl Nemesis {
             return Ok(None);
         }
         self.crash(&[dead]).await?;
-        // Only now, so that the dead voter's log cannot reveal the rollback.
+        // The snapshot follows the crash, so that the dead voter's log cannot reveal the rollback.
         self.snapshot_victim().await?;
         if !self.expect_replacement(id, "the crash of a voter").await || !self.outage().await? {
             self.restore_node_timeouts().await?;
@@ -150,7 +152,7 @@ impl Nemesis {
         let (victim, _) = self.victim();
         let down = take(&mut self.peers(), &mut self.chance);
         let sign: i64 = if self.chance.chance(70) { -1 } else { 1 };
-        // Beyond the retention of group offsets.
+        // The clock is off by more than the retention of group offsets.
         let days = sign * (8 + self.chance.below(23).cast_signed());
         let created = Canary::create(&self.world, "LogAppendTime", Some("86400000")).await;
         let Ok(canary) = created else { return Ok(None) };

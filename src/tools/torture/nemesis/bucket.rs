@@ -30,9 +30,9 @@ const OVERLAP_CHANCE: u64 = 50;
 pub(super) struct BucketFaults {
     /// Each action is drawn once before any is repeated.
     deck: Vec<(&'static str, Action)>,
-    /// Describes the one that accompanies another fault.
+    /// The description of the bucket fault that accompanies another fault, if any.
     overlapping: Option<String>,
-    /// Whether the last one failed every upload.
+    /// Whether the last bucket fault failed every upload.
     pub(super) is_outage: bool,
 }
 
@@ -47,7 +47,7 @@ impl Nemesis {
         let node = chance.chance(30).then(|| take(&mut self.site.numbers(), chance));
         let percent = if chance.chance(65) { 100 } else { 30 };
         let is_download = matches!(action, Action::Truncate | Action::FlipBit);
-        // Stops an upload after each of its steps.
+        // Failing one kind of object stops an upload after a particular step.
         let part = match chance.chance(40) && !is_download {
             true => take(&mut vec![".data", ".index", "/heads/"], chance),
             false => "",
@@ -89,7 +89,7 @@ impl Nemesis {
         }
     }
 
-    /// Requests that hung take effect now, even those of leaders that are long gone.
+    /// Ends the bucket fault. Requests that hung take effect now, even those of former leaders.
     pub(super) fn heal_bucket(&mut self) {
         if let Some(bucket) = &self.site.bucket {
             bucket.set_rule(|_| Action::Serve);

@@ -35,7 +35,7 @@ impl Nemesis {
             progress(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        // The others have deadlines for reads or for health, which need the bucket.
+        // Other scenarios have deadlines for reads or for health, which need a working bucket.
         if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
             self.overlap_bucket_fault(progress);
@@ -147,7 +147,7 @@ impl Nemesis {
 
     /// Waits until every partition accepts writes and the cluster reports itself healthy.
     pub(super) async fn settle(&self) -> Result<(), String> {
-        // Writes first: right after a restart, the metadata can still show the earlier state.
+        // Writes come first, because just after a restart the metadata can show the earlier state.
         if !workload::write_all(&self.world, SYNC_MAX).await {
             return Err("a partition accepts no writes".to_owned());
         }
@@ -295,7 +295,7 @@ impl Nemesis {
         let all = self.site.numbers();
         for _ in 0..crashes {
             self.launch(&all).await?;
-            // From log recovery in the first milliseconds to elections after a second or two.
+            // The crash may hit anything from log recovery to the elections a second or two later.
             let span_ms = 50 << self.chance.below(6);
             sleep(Duration::from_millis(self.chance.below(span_ms))).await;
             let mut hit = all.clone();

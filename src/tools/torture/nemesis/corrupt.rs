@@ -10,10 +10,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// Files that are damaged at once.
+/// How many files one fault corrupts.
 const FILES: u64 = 3;
 
-/// About three small batches.
+/// The size of the tail in which a bit is flipped: about three small batches.
 const TAIL_BYTES: u64 = 250;
 
 /// Size and alignment of a zeroed block.
@@ -61,7 +61,7 @@ pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String>
         }
         return Ok(format!("{how:?} in each of {} topic segments", segments.len()));
     }
-    // By kind first, or the single vote file would drown among hundreds of indexes.
+    // The kind is drawn first, or the one vote file would rarely be picked among many indexes.
     let mut kinds: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
     for file in files(data, Path::new(""))? {
         let suffix = file.extension().or(file.file_name()).map(ToOwned::to_owned);
@@ -201,7 +201,7 @@ fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Bytes up to the zeros at the end, which are only space for batches to come; at least one.
+/// The length of the file without its preallocated zeros. It is at least one.
 fn used(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
     let from = length.saturating_sub(SEGMENT_PREALLOCATION_BYTES_MAX);

@@ -93,7 +93,7 @@ impl Nemesis {
             && self.every_partition(|one: &PartitionInfo| !one.replicas.contains(&id)).await
     }
 
-    /// The fault `moves` pins partitions, and those would not be rebuilt.
+    /// Unpins all topics. The fault `moves` pins partitions, and those would not be rebuilt.
     pub(super) async fn unpin_all(&self) {
         if !self.plan.kinds.contains(&FaultKind::Moves) {
             return;

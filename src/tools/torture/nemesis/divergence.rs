@@ -13,7 +13,7 @@ use purlin_client_core::admin::{ConfigChange, Resource};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Each deletes, on one node, what the others keep.
+/// Settings that make one node delete records that the others keep.
 const WRONG_SETTINGS: [&str; 3] =
     ["log.retention.ms=1000", "log.cleanup.policy=compact", "log.cleaner.delete.retention.ms=0"];
 
@@ -42,7 +42,7 @@ impl Nemesis {
         Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut self.chance)?))
     }
 
-    /// Sets or removes the setting on every node but the victim, for as long as that may take.
+    /// Sets or removes the cleaner's back-off on every node but the victim, with retries.
     pub(super) async fn delay_peer_compaction(&self, is_delayed: bool) {
         let (victim, _) = self.victim();
         // A cleaner notices the removal only after its pause.

@@ -1,4 +1,4 @@
-//! The faults, and what each takes.
+//! The kinds of single faults, and what each requires.
 
 use super::Who;
 use crate::disk::FileSystem;
@@ -60,7 +60,7 @@ pub enum FaultKind {
 /// How many nodes a fault can hit at one time, so that all that was acknowledged is still somewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
-    /// None in particular: it is about the cluster as a whole.
+    /// The fault targets the cluster as a whole, and no particular node.
     Whole,
     One,
     Minority,
@@ -150,13 +150,13 @@ impl FaultKind {
         self.need() == Need::Disks
     }
 
-    /// Whether it is one of the network's.
+    /// Whether it is a network fault.
     #[must_use]
     pub fn needs_network(self) -> bool {
         self.need() == Need::Network
     }
 
-    /// Whether it keeps nodes from one another, both ways.
+    /// Whether it partitions the network, in both directions.
     #[must_use]
     pub fn splits(self) -> bool {
         matches!(
@@ -170,8 +170,8 @@ impl FaultKind {
         )
     }
 
-    /// Whether it happens without being asked for by name. The ways in which a network falls apart are in
-    /// [`Self::Partition`]; clocks take a library that few machines have.
+    /// Whether it is injected by default. [`Self::Partition`] stands for all forms of partition,
+    /// and clock faults need a library that few machines have.
     #[must_use]
     pub fn is_usual(self) -> bool {
         self == Self::Partition || !(self.splits() || self.needs_clocks())
@@ -183,8 +183,7 @@ impl FaultKind {
         self.need() == Need::Clock
     }
 
-    /// Whether replicas may be lost for good, so that all others have to be there, before, meanwhile and
-    /// until it is made good.
+    /// Whether it may destroy a replica, so that all others must be in sync until that is repaired.
     pub(super) fn is_costly(self) -> bool {
         matches!(self, Self::Corrupt | Self::SyncError | Self::Membership | Self::Wipe)
     }
@@ -199,7 +198,7 @@ impl FaultKind {
         }
     }
 
-    /// Whether it can be done to so many.
+    /// Whether it may target the nodes that `who` selects.
     #[must_use]
     pub fn can_hit(self, who: Who) -> bool {
         let reach = self.reach();
@@ -210,7 +209,7 @@ impl FaultKind {
         }
     }
 
-    /// What a cluster lacks for it to happen; nothing if it can.
+    /// The requirement that this cluster does not meet, if any.
     #[must_use]
     pub fn lacks(self, own: &Own) -> Option<String> {
         let nodes = match self {
@@ -231,7 +230,8 @@ impl FaultKind {
                 Some(network::missing().unwrap_or_else(apart))
             }
             Need::Disks if !Path::new(FUSE).exists() => Some(format!("{FUSE} (modprobe fuse)")),
-            // One that runs out of blocks or cannot flush ends for good, metadata and all.
+            // A real file system that runs out of blocks or cannot flush fails as a whole,
+            // including the node's metadata.
             Need::Disks if !is_fine_above => own.file_system.map(FileSystem::absence),
             Need::Clock if clock_library().is_none() => {
                 Some("a clock that can be set (apt-get install libfaketime)".to_owned())
@@ -241,7 +241,7 @@ impl FaultKind {
     }
 }
 
-/// Where the kernel serves file systems of ours.
+/// The FUSE device, which the simulated disks need.
 const FUSE: &str = "/dev/fuse";
 
 #[cfg(test)]

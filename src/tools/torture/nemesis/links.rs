@@ -164,7 +164,7 @@ impl Nemesis {
         format!("{keys} keys writable after {resumed_ms} ms; at most {changes_max} leader changes")
     }
 
-    /// Empty if no node responds.
+    /// The leader epoch of each main partition, by name. It is empty if no node responds.
     async fn leader_epochs(&self) -> BTreeMap<String, i32> {
         let mut epochs = BTreeMap::new();
         let Some(admin) = self.admin().await else { return epochs };

@@ -63,7 +63,7 @@ impl Nemesis {
         Ok(Isolated { nodes, addresses, goal, clients, probes })
     }
 
-    /// The numbers of the nodes that vote; empty if nobody says.
+    /// The numbers of the nodes that vote. It is empty if the quorum cannot be described.
     pub(super) async fn voters(&self) -> Vec<usize> {
         let Some(admin) = self.admin().await else { return Vec::new() };
         let quorum = admin.describe_quorum().await;

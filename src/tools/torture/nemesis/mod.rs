@@ -1,8 +1,9 @@
-//! Breaks things, and mends them.
+//! The nemesis, which injects faults into the cluster and heals them.
 //!
-//! Rounds follow one another: one or two kinds of fault begin, last for a while, end, and the cluster has
-//! a moment to itself. What happens follows from the seed; when, and to which of the nodes that run then, from
-//! the machine. Each fault has a generator of its own, so that one that goes another way changes no other.
+//! It works in rounds: one or two faults begin, last for a while and end, and the cluster gets a
+//! short rest. The seed decides which faults occur. Their timing, and which nodes run at that time,
+//! depend on the machine. Each fault has its own random generator, so that a fault that takes
+//! another course does not change the later ones.
 //!
 //! Invariants:
 //! - Each fault is in the history with its beginning and its end.
@@ -63,7 +64,7 @@ const FULL_DISK_BYTES: u64 = 1;
 /// `errno` of a sync that fails: EIO.
 const IO_ERROR: i32 = 5;
 
-/// What is broken at this moment.
+/// A fault that is in effect.
 #[derive(Debug)]
 struct Broken {
     kind: FaultKind,
@@ -71,17 +72,17 @@ struct Broken {
     nodes: Vec<usize>,
 }
 
-/// Whoever breaks things.
+/// Injects and heals the faults of a run.
 #[derive(Debug)]
 pub(super) struct Nemesis {
     pub(super) site: Site,
     world: Arc<World>,
     recorder: Arc<Recorder>,
     seed: u64,
-    /// Of the fault that is next, or under way.
+    /// The random generator of the next or current fault.
     chance: Seeded,
     plan: Plan,
-    /// Nodes that are to be given leaderships again.
+    /// The drained nodes, whose drain has yet to be undone.
     drained: Vec<usize>,
     /// Patterns of broken links that were not drawn yet.
     patterns: Vec<links::Pattern>,
@@ -90,10 +91,10 @@ pub(super) struct Nemesis {
     canary: Option<workload::canary::Canary>,
 }
 
-/// What may go wrong.
+/// The faults that a run may inject.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
-    /// Only such as the site can have: [`FaultKind::lacks`].
+    /// The single faults. [`FaultKind::lacks`] must report no missing requirement for them.
     pub(super) kinds: Vec<FaultKind>,
     pub(super) scenarios: Vec<Scenario>,
     /// Planned work instead of faults, and what runs its commands.
@@ -101,7 +102,7 @@ pub(super) struct Plan {
     pub(super) whom: Vec<Who>,
     /// How long a fault lasts, about.
     pub(super) interval: Duration,
-    /// Ends it early.
+    /// Ends the faults early when it begins.
     pub(super) stop: Shutdown,
 }
 
@@ -133,7 +134,7 @@ impl Nemesis {
             || self.plan.routine.is_some()
     }
 
-    /// Breaks and mends until `until`. `progress` hears of each fault.
+    /// Injects and heals faults until `until`. `progress` receives a message for each.
     pub(super) async fn run(
         &mut self,
         until: Instant,
@@ -169,7 +170,7 @@ impl Nemesis {
                     break;
                 }
                 if !broken.is_empty() {
-                    // What the first has done by then, the second makes worse.
+                    // The first fault gets time to take effect before the second begins.
                     self.pause(until, 50).await;
                 }
                 let begun = self.begin(kind).await?;
@@ -186,7 +187,7 @@ impl Nemesis {
                 ended.push(one);
             }
             self.look_for_the_fallen().await?;
-            // Only now: a node may need all that was broken to be ready.
+            // A node may become ready only after all faults of the round have ended.
             self.site.all_ready().await?;
             self.heal_bucket();
             self.undo_drains().await?;
@@ -201,7 +202,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// What a fault follows from.
+    /// The random generator for one fault of one round.
     fn chance_of(&self, round: u64, index: u64) -> Seeded {
         let number = 4 * round + index;
         Seeded::new(self.seed.wrapping_add(number.wrapping_mul(0xd134_2543_de82_ef95)))
@@ -212,7 +213,7 @@ impl Nemesis {
         self.plan.stop.has_begun() || self.recorder.is_full()
     }
 
-    /// Waits for about so many percent of the interval.
+    /// Waits for about `percent` percent of the fault interval, but not past `until`.
     async fn pause(&mut self, until: Instant, percent: u64) {
         let interval = self.plan.interval;
         let most_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX) * percent / 100;
@@ -243,7 +244,7 @@ impl Nemesis {
         }
         let free = self.plan.kinds.iter().copied().filter(|kind| {
             let is_new = broken.iter().all(|one| one.kind != *kind);
-            // Both would act on the same list of packets.
+            // Two network faults would share one set of rules, so they never overlap.
             let is_apart =
                 !kind.needs_network() || broken.iter().all(|one| !one.kind.needs_network());
             is_new && is_apart && (broken.is_empty() || !is_alone(kind))
@@ -255,7 +256,7 @@ impl Nemesis {
 
     async fn begin(&mut self, kind: FaultKind) -> Result<Broken, Error> {
         if kind.is_costly() && !self.in_sync().await {
-            // Not now: a copy would be lost that is needed.
+            // The fault could destroy the only copy of some records.
             return Ok(Broken {
                 kind,
                 what: "left out: replicas are missing".to_owned(),
@@ -281,7 +282,7 @@ impl Nemesis {
             FaultKind::Moves => "leaders and replicas".to_owned(),
             _ => format!("{who}: {}", names(&nodes)),
         };
-        // Of some it shows only then whether they can be had, or what becomes of them.
+        // These may be refused or reduced to a kill, so they are recorded only afterwards.
         let is_sure = !matches!(kind, FaultKind::Corrupt | FaultKind::Drain | FaultKind::Wipe);
         if is_sure {
             self.recorder.fault(kind.name(), &what, true);
@@ -296,7 +297,8 @@ impl Nemesis {
         Ok(Broken { kind, what, nodes })
     }
 
-    /// Does it, and gives what was done in truth: nothing if it was refused.
+    /// Injects the fault. Returns the kind that took place, which may be a plain kill instead, or
+    /// `None` if the cluster refused.
     async fn strike(
         &mut self,
         kind: FaultKind,
@@ -323,7 +325,7 @@ impl Nemesis {
             }
             FaultKind::DiskSlow => self.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
-                // Partitions, not the metadata: a node without those ends, and says so.
+                // Only partition data fails, because a node exits if it cannot sync its metadata.
                 let on = On::Sync;
                 let skip = 0;
                 let times = u64::MAX;
@@ -335,7 +337,8 @@ impl Nemesis {
                 });
             }
             FaultKind::Power => {
-                // Much is under way at the moment of the cut, on some disks more than on others.
+                // Slow syncs leave more unsynced data at the cut, on some disks more than on
+                // others.
                 let alone = self.chance.chance(60);
                 let is_slow =
                     |number: &usize| if alone { *number == one } else { self.chance.chance(50) };
@@ -385,7 +388,7 @@ impl Nemesis {
                 }
             }
             FaultKind::Moves => self.move_some().await,
-            // The network is split before.
+            // `begin` has already split the network.
             _ => {}
         }
         Ok(Some(kind))
@@ -429,7 +432,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Starts nodes that are down. That one would not stop before is news.
+    /// Starts nodes that are down, and records a finding for any that had not stopped in time.
     async fn launch(&mut self, numbers: &[usize]) -> Result<(), Error> {
         for stuck in self.site.launch(numbers).await? {
             self.recorder.fault(DOWN, stuck, true);
@@ -454,13 +457,14 @@ impl Nemesis {
         self.world.admin("torture-nemesis").await.ok()
     }
 
-    /// Runs a command of ours against the cluster, as an operator would. Gives whether that worked: it may
-    /// fail, as much is broken.
+    /// Runs a `purlin` command against the cluster, as an operator would. Returns whether it
+    /// succeeded, which it need not during a fault.
     async fn operate(&self, words: &[&str]) -> Result<bool, Error> {
         self.operate_into(words, Stdio::null()).await
     }
 
-    /// Runs a command that would refuse while another fault lasts. Older releases have no such flag.
+    /// Runs a command with `--force`, if the binary has that flag, because the command would
+    /// otherwise refuse during another fault.
     async fn force(&self, words: &[&str]) -> Result<bool, Error> {
         let mut forced = words.to_vec();
         forced.extend(["--force", "--help"]);
@@ -485,7 +489,7 @@ impl Nemesis {
         Ok(false)
     }
 
-    /// Gives drained nodes their part again. Takes a cluster that answers.
+    /// Undoes the drains. The cluster must be reachable.
     async fn undo_drains(&mut self) -> Result<(), Error> {
         for number in std::mem::take(&mut self.drained) {
             self.operate(&["node", "drain", "--undo", &self.id_of(number)]).await?;
@@ -499,10 +503,10 @@ impl Nemesis {
         let number = last.number;
         let data = last.data.clone();
         self.force(&["node", "remove", &self.id_of(number)]).await?;
-        // Whatever became of it: with the process gone the others have to do.
+        // The node is killed even if its removal failed, and the others must cope.
         self.site.kill(&[number]).await?;
         self.site.nodes.retain(|node| node.number != number);
-        // Whoever joins next is another.
+        // The next node with this number must start with an empty directory.
         Ok(std::fs::remove_dir_all(data)?)
     }
 
@@ -531,7 +535,7 @@ impl Nemesis {
         let _ = admin.elect_preferred(None).await;
     }
 
-    /// Waits until every replica is in sync, for as long as that may take.
+    /// Waits until every replica is in sync. Returns false after `SYNC_MAX`.
     async fn in_sync(&self) -> bool {
         let until = Instant::now() + SYNC_MAX;
         while Instant::now() < until {
@@ -545,8 +549,7 @@ impl Nemesis {
         false
     }
 
-    /// Whether each partition has an in-sync replica on another node than these, so that nothing hangs on
-    /// them. They are down.
+    /// Whether each partition has an in-sync replica outside these nodes, which are down.
     async fn others_have_all(&self, numbers: &[usize]) -> bool {
         let hit: Vec<NodeId> = self
             .site
@@ -558,8 +561,8 @@ impl Nemesis {
         self.every_partition(|one| one.isr.iter().any(|node| !hit.contains(node))).await
     }
 
-    /// Whether most voters of the metadata group stay when this node never comes back. Who was lost before may
-    /// still be counted among them: its removal takes a while, or failed.
+    /// Whether a majority of the metadata voters still runs if this node never returns. A node that
+    /// was lost earlier may still be a voter, because its removal is slow or has failed.
     async fn group_outlives(&self, number: usize) -> bool {
         let Some(admin) = self.admin().await else { return false };
         let Ok(quorum) = admin.describe_quorum().await else { return false };
@@ -571,15 +574,14 @@ impl Nemesis {
         staying > quorum.voters.len() / 2
     }
 
-    /// Whether this is known of every partition.
+    /// Whether `is_so` holds for every partition. False if the metadata cannot be read.
     async fn every_partition(&self, is_so: impl Fn(&PartitionInfo) -> bool) -> bool {
         let Some(admin) = self.admin().await else { return false };
         let Ok(topics) = admin.all_topics().await else { return false };
         topics.topics.values().flat_map(|topic| &topic.partitions).all(is_so)
     }
 
-    /// A process that nobody ended and that is gone is news. It is started again, so that the run can go
-    /// on.
+    /// Records a finding for each node that exited by itself, and restarts it.
     async fn look_for_the_fallen(&mut self) -> Result<(), Error> {
         let mut fallen = Vec::new();
         for node in &mut self.site.nodes {

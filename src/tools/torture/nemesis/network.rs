@@ -1,14 +1,14 @@
-//! The ways in which a network falls apart.
+//! Injects the different forms of network partition.
 
 use super::{FaultKind, Nemesis, Who};
 use crate::site::{Error, Links};
 use purlin_base::env::rng::Seeded;
 use std::io;
 
-/// Leaders that are asked for, to find one that is not the controller.
+/// How many leaders are drawn to find one that is not the controller.
 const LEADERS_TRIED: usize = 10;
 
-/// One of the ways, as often as each deserves: what most clusters see is one node alone.
+/// Draws a form of partition that `count` nodes allow. The commonest isolates one node.
 fn any(count: usize, chance: &mut Seeded) -> FaultKind {
     match chance.below(100) {
         0..20 => FaultKind::PartitionController,
@@ -20,7 +20,8 @@ fn any(count: usize, chance: &mut Seeded) -> FaultKind {
 }
 
 impl Nemesis {
-    /// Splits the network around node `one`, and says how; nothing if it cannot be split so at this moment.
+    /// Splits the network around node `one`, and describes the split. Returns `None` if it needs a
+    /// leader other than the controller and finds none.
     pub(super) async fn split(
         &mut self,
         kind: FaultKind,

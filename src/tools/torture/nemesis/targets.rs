@@ -1,4 +1,4 @@
-//! Who is hit.
+//! Selects the nodes that a fault targets.
 
 use super::{FaultKind, Nemesis};
 use crate::note::State;
@@ -39,7 +39,7 @@ impl Who {
     }
 }
 
-/// Picks whom a fault hits. When the power goes, it is mostly gone everywhere.
+/// Picks the target of a fault. A power cut hits all nodes at least half of the time, if allowed.
 fn pick(whom: &[Who], kind: FaultKind, chance: &mut Seeded) -> Who {
     if kind == FaultKind::Power && whom.contains(&Who::All) && chance.chance(50) {
         return Who::All;
@@ -51,7 +51,7 @@ fn pick(whom: &[Who], kind: FaultKind, chance: &mut Seeded) -> Who {
 }
 
 impl Nemesis {
-    /// Some nodes that run, and which those are, for people.
+    /// Picks running nodes for the fault. Returns their numbers and a description.
     pub(super) async fn targets(&mut self, kind: FaultKind) -> (Vec<usize>, &'static str) {
         let who = pick(&self.plan.whom, kind, &mut self.chance);
         let up = self.site.nodes.iter().filter(|node| node.state == State::Up);
@@ -69,7 +69,7 @@ impl Nemesis {
             Who::All => nodes,
             Who::Leader | Who::Controller => match self.find(who).await {
                 Some(number) => return (vec![number], who.name()),
-                // Nobody knows at this moment: then it is any.
+                // No such node is known at the moment, so any running node is picked.
                 None => {
                     up.truncate(1);
                     return (up, Who::One.name());

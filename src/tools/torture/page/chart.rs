@@ -356,7 +356,7 @@ fn percentile_ms(acks: &[Ack], percent: usize) -> Option<f64> {
     took_ms.get((took_ms.len() * percent).div_ceil(100).checked_sub(1)?).copied()
 }
 
-/// The next number with one digit before its zeros.
+/// Rounds up to one significant digit.
 fn round_up(value: f64) -> f64 {
     let unit = 10f64.powf(value.log10().floor());
     (value / unit).ceil() * unit

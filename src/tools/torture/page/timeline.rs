@@ -55,7 +55,7 @@ pub(super) struct Lane {
     /// How many of the main partitions the node leads.
     pub(super) leads: Track<usize>,
     pub(super) is_controller: Track<bool>,
-    /// Both of those as the metadata last had them.
+    /// `leads` and `is_controller` as the metadata last reported them.
     reported: (usize, bool),
 }
 
@@ -92,12 +92,12 @@ pub(super) struct Timeline {
     pub(super) end_s: f64,
     /// When the last fault was healed.
     pub(super) healed_s: Option<f64>,
-    /// By the number in the name of the node's log, or by id in a `--cluster`.
+    /// The lane of each node, by the number in its log's name, or by its id in a `--cluster`.
     pub(super) lanes: BTreeMap<u64, Lane>,
     pub(super) has_leaders: bool,
     pub(super) faults: Vec<Injected>,
     pub(super) starved: Vec<Span>,
-    /// In the order of time.
+    /// The acknowledged writes, in the order of time.
     pub(super) acks: Vec<Ack>,
 }
 

@@ -86,7 +86,7 @@ impl Operator<'_> {
         applications: &mut Applications,
     ) -> Result<(), Halt> {
         let pause = Duration::from_millis(self.chance.below(1_000));
-        // Clients that outlive many chores matter too.
+        // Not every chore redeploys the applications, so that long-lived clients are tested too.
         let deploys = self.chance.chance(60);
         let deploy = async |applications: &mut Applications| {
             if deploys {
@@ -130,13 +130,13 @@ impl Operator<'_> {
         self.site.node(number).expect("invariant: the number of a member").id
     }
 
-    /// The ids of so many random nodes, as `--to` takes them.
+    /// The ids of `count` random nodes, as `--to` takes them.
     pub(super) fn random_ids(&mut self, count: usize) -> String {
         let numbers = self.shuffled().into_iter().take(count);
         numbers.map(|number| self.id(number).to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Moves a topic to so many random nodes, which pins it.
+    /// Moves a topic to `count` random nodes, which pins it.
     pub(super) async fn reassign(&mut self, topic: &str, count: usize) -> Result<(), Halt> {
         let ids = self.random_ids(count);
         self.command(&format!("partition reassign {topic} --to {ids}")).await.map(drop)
@@ -178,7 +178,7 @@ impl Operator<'_> {
         self.start_late(late).await
     }
 
-    /// A majority has just started, and must serve before the rest does.
+    /// Waits until the majority that has just started serves, and then starts the `late` nodes.
     async fn start_late(&mut self, late: &[usize]) -> Result<(), Halt> {
         self.expect(Service::Full);
         self.wait_served().await;
@@ -232,7 +232,7 @@ impl Operator<'_> {
         self.wait_healthy().await
     }
 
-    /// Returns whether the node is gone.
+    /// Removes a node from the cluster, and returns whether that worked.
     async fn remove(&mut self, number: usize) -> Result<bool, Halt> {
         let id = self.id(number);
         if self.command(&format!("node remove {id}")).await?.is_none() {
@@ -275,7 +275,7 @@ impl Operator<'_> {
 
     async fn move_replicas(&mut self) -> Result<(), Halt> {
         for topic in self.world.topics() {
-            // By way of two replicas, so that they move among three nodes too.
+            // The step to two replicas makes replicas move even in a cluster of three nodes.
             for count in [2, 3] {
                 self.reassign(&topic, count).await?;
             }

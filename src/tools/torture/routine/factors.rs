@@ -1,4 +1,5 @@
-//! Replication factors: one that nobody chose follows the cluster, and the others wait for the operator.
+//! Checks and restores replication factors. A default factor follows the size of the cluster, and
+//! an explicit one changes only when the operator changes it.
 
 use super::{HEALTHY_MAX, Halt, LOOK_EVERY, Operator};
 use crate::check::routine::Event;

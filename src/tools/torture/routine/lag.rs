@@ -56,7 +56,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Slows these nodes' copying, and writes more than they can copy. Returns when that ends.
+    /// Slows these nodes' replication, and writes more than they can copy. Returns the time at
+    /// which the slowdown ends.
     async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, Halt> {
         let lag = self.routine.follower_lag;
         (self.progress)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
@@ -74,7 +75,7 @@ impl Operator<'_> {
         numbers.iter().try_for_each(slow)
     }
 
-    /// The command may give up while followers are slow, but must work afterwards.
+    /// Runs a command that may fail while followers are slow, but must succeed afterwards.
     async fn insist(&mut self, command: &str, until: Instant) -> Result<(), Halt> {
         if let Err(refusal) = self.attempt(command).await {
             self.say_refused(&refusal);

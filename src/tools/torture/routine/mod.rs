@@ -43,9 +43,9 @@ const ATTEMPTS_MAX: usize = 6;
 /// What a routine run does.
 #[derive(Debug, Clone)]
 pub struct Routine {
-    /// Each is done once before any is repeated. Not empty.
+    /// The chores, of which there is at least one. Each is done once before any is repeated.
     pub chores: Vec<Chore>,
-    /// Whether the run outlasts its time until each was done.
+    /// Whether the run continues past its time until each chore was done.
     pub must_do_all: bool,
     /// How long a writer may wait while a majority runs.
     pub stall_max: Duration,
@@ -85,7 +85,7 @@ pub(super) struct Operator<'a> {
 /// Why the operator stops working.
 enum Halt {
     Site(Error),
-    /// More chores would no longer be routine.
+    /// The cluster stays unhealthy, so further chores would not be routine work.
     Unhealthy(String),
 }
 
@@ -180,7 +180,7 @@ impl<'a> Operator<'a> {
         Ok(self.logs.read(&self.world)?)
     }
 
-    /// From now on, stalls of this service count.
+    /// Records which service the cluster owes from now on, so that the checker counts its stalls.
     fn expect(&mut self, service: Service) {
         self.service = service;
         self.world.observe(&match service {

@@ -19,6 +19,7 @@ pub(super) struct Promises {
 }
 
 impl Promises {
+    /// Whether no node is stopped.
     pub(super) fn is_whole(&self) -> bool {
         self.away.is_empty()
     }

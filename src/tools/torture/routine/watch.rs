@@ -50,7 +50,7 @@ impl Health {
         }
     }
 
-    /// Asks until it is cancelled.
+    /// Samples health until it is cancelled.
     pub(super) async fn sample(mut self) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;

@@ -6,7 +6,7 @@ use std::{fs, io};
 /// The directory that gets the objects after a finding.
 pub(super) const FOLDER: &str = "bucket";
 
-/// How the bucket tells a node from the others.
+/// The access key of a node, by which the bucket's rules recognize it.
 pub(crate) fn access_key(number: usize) -> String {
     format!("torture-node-{number}")
 }
@@ -21,7 +21,7 @@ impl Site {
         let folder = self.plan.folder.join(FOLDER);
         for (key, bytes) in self.bucket.iter().flat_map(|bucket| bucket.objects()) {
             fs::create_dir_all(&folder)?;
-            // Flat, so that no key leads out of the directory.
+            // The names are flattened, so that no key leads out of the directory.
             fs::write(folder.join(key.replace('/', "+")), bytes)?;
         }
         Ok(())

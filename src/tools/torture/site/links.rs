@@ -1,4 +1,4 @@
-//! What ties the nodes together, and how it fails: a network of their own, or relays on the loopback.
+//! The network between the nodes, and its faults. It uses namespaces, or relays on the loopback.
 
 use crate::network::Network;
 use crate::relay::Relays;
@@ -57,7 +57,7 @@ impl Links {
         }
     }
 
-    /// So many of a hundred packets to the node are lost.
+    /// Loses `percent` percent of the packets to the node. Relays delay them instead.
     pub(crate) fn lose_packets(&self, to: usize, percent: u8) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.lose_packets(to, percent),

@@ -3,7 +3,7 @@
 //! With root each node has a network namespace and a disk whose power can be cut; without, all are on the
 //! loopback, behind relays, and faults of disks are left out.
 //!
-//! Invariant: a process that this ends is known to be down; one that is not and has ended is news.
+//! Invariant: a node that the run has ended is marked as down. Any other exit is a finding.
 //!
 //! No process outlives the run: dropping the site kills every process that it started.
 
@@ -38,7 +38,7 @@ use std::path::{Path, PathBuf};
 /// What keeps a cluster from being tested.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The machine.
+    /// An operation on this machine failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// A node does not do what it should while nothing is broken.
@@ -53,7 +53,7 @@ pub enum Error {
     },
 }
 
-/// What to start.
+/// The configuration of the cluster to start.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     /// Where logs, and data unless it is on disks of its own, go.
@@ -65,26 +65,26 @@ pub(super) struct Plan {
     pub(super) has_delays: bool,
     /// Whether clients bypass the relays, as no link will fail.
     pub(super) is_direct: bool,
-    /// Whether nodes do too, as no link will be slow either.
+    /// Whether nodes bypass the relays too, as no link will be slow either.
     pub(super) are_peers_direct: bool,
     /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
     pub(super) has_bucket: bool,
     pub(super) has_http: bool,
-    /// What stands in front of the HTTP ports.
+    /// The proxy in front of the HTTP ports, if any.
     pub(super) proxy: Option<ProxyKind>,
     /// Arguments of every node.
     pub(super) settings: Vec<String>,
-    /// Variables of every node.
+    /// The environment variables of every node.
     pub(super) variables: Vec<(String, String)>,
     /// Set for a secure cluster.
     pub(super) secrets: Option<Secrets>,
-    /// Whether the nodes have namespaces. Only inside of `network::enter`.
+    /// Whether this process runs in the namespaces of `network::enter`.
     pub(super) is_apart: bool,
     /// Whether each node's disk forgets what was not synced when its power is cut.
     pub(super) has_disks: bool,
-    /// What lies between that disk and the node, if anything.
+    /// The real file system on that disk, if any.
     pub(super) file_system: Option<FileSystem>,
-    /// Whether clocks can be set: the library that does it.
+    /// The library that sets the nodes' clocks, if the run sets clocks.
     pub(super) clock_library: Option<PathBuf>,
     /// Gets a note whenever a process starts, pauses or ends.
     pub(super) recorder: std::sync::Arc<Recorder>,
@@ -93,7 +93,7 @@ pub(super) struct Plan {
 /// The cluster.
 #[derive(Debug)]
 pub(super) struct Site {
-    /// Before the disks: no process may have a file open when those go.
+    /// The nodes. They are dropped before the disks, which must have no open files by then.
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
     pub(super) bucket: Option<std::sync::Arc<s3::Server>>,
@@ -108,7 +108,7 @@ impl Site {
         if plan.is_apart {
             network::enable_loopback()?;
         }
-        // One more than there are nodes: for one that joins later.
+        // The links include a spare number, for a node that joins later.
         let links = match plan.is_apart && !plan.has_delays && !plan.has_bucket {
             true => Links::Apart(Network::new(plan.nodes + 1)?),
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
@@ -147,7 +147,7 @@ impl Site {
         Ok(())
     }
 
-    /// Where a node finds the others.
+    /// The RPC addresses of the other nodes, as `--seed` takes them.
     fn seeds(&self, number: usize) -> String {
         let others = self.nodes.iter().filter(|node| node.number != number);
         others.map(Node::rpc).collect::<Vec<_>>().join(",")
@@ -184,7 +184,7 @@ impl Site {
         Ok(data.join("data"))
     }
 
-    /// Clocks are set by files that a library reads (libfaketime).
+    /// The environment that makes libfaketime read a node's clock offset from a file.
     fn clock_variables(&self, number: usize) -> Result<Vec<(String, String)>, Error> {
         let Some(library) = &self.plan.clock_library else { return Ok(Vec::new()) };
         let file = self.clock_file(number);
@@ -203,12 +203,12 @@ impl Site {
         self.plan.folder.join(format!("node-{number}.clock"))
     }
 
-    /// Sets a node's clock so many seconds off, if the run is one that sets clocks.
+    /// Offsets a node's clock by `seconds`, if the run sets clocks.
     pub(super) fn set_clock(&self, number: usize, seconds: i64) -> Result<(), Error> {
         if self.plan.clock_library.is_none() {
             return Ok(());
         }
-        // Written elsewhere first: a node that reads half of it would take it for another time.
+        // The file is replaced by a rename, so that a node never reads half of it.
         let file = self.clock_file(number);
         let draft = self.plan.folder.join("clock-draft");
         fs::write(&draft, format!("{seconds:+}\n"))?;
@@ -285,8 +285,8 @@ impl Site {
         numbers.iter().try_for_each(|number| self.node(*number).map_or(Ok(()), act))
     }
 
-    /// Starts those of these nodes that are down. They may need others to be ready:
-    /// [`Self::all_ready`]. Gives who did not stop in time before.
+    /// Starts those of these nodes that are down, without waiting for [`Self::all_ready`]. Returns
+    /// a message for each node whose previous process had not stopped in time.
     pub(super) async fn launch(&mut self, numbers: &[usize]) -> Result<Vec<String>, Error> {
         let mut stuck = Vec::new();
         let down = |node: &&mut Node| numbers.contains(&node.number) && node.state == State::Down;
@@ -316,6 +316,7 @@ impl Site {
         Ok(())
     }
 
+    /// Sends SIGKILL to these nodes, without waiting for them.
     fn strike_down(&mut self, numbers: &[usize]) -> Result<(), Error> {
         let mut hit = self.nodes.iter_mut().filter(|node| numbers.contains(&node.number));
         hit.try_for_each(Node::kill)
@@ -328,7 +329,7 @@ impl Site {
         cut: impl Fn(usize) -> Cut,
     ) -> Result<(), Error> {
         self.strike_down(numbers)?;
-        // A process that was killed waits for the sync that it is in. With the power gone that keeps nothing.
+        // A killed process finishes its current sync. With the power off, that sync saves nothing.
         self.on_disks(numbers, PowerDisk::power_off);
         self.kill(numbers).await?;
         for number in numbers {

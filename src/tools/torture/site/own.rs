@@ -10,11 +10,11 @@ pub struct Own {
     pub nodes: usize,
     /// Broker settings, as `KEY=VALUE`.
     pub settings: Vec<String>,
-    /// A known bug that every node has, to see that it is found.
+    /// A deliberate bug that is enabled in every node, to prove that the checks find it.
     pub mutant: Option<String>,
     /// Whether this process is in namespaces of its own.
     pub is_apart: bool,
-    /// What lies between a node and its disk that loses power.
+    /// The real file system between a node and its simulated disk, if any.
     pub file_system: Option<FileSystem>,
 }
 

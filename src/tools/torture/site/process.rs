@@ -1,4 +1,4 @@
-//! One node: a process of its own.
+//! Starts, signals and watches the process of one node.
 
 use super::{Error, Links, Plan};
 use crate::check::NOT_READY;
@@ -19,7 +19,7 @@ const READY_MAX: Duration = Duration::from_secs(60);
 /// How long a node may take to stop when it is told to.
 const STOP_MAX: Duration = Duration::from_secs(30);
 
-/// Between two looks at a process.
+/// How often the state of a process is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Bytes of a node's log that an error shows.
@@ -41,7 +41,7 @@ pub(crate) struct Node {
     has_http: bool,
     /// Listeners: kafka, rpc, admin, http.
     listeners: [String; 4],
-    /// What clients and other nodes are told instead, if there are relays.
+    /// The advertised Kafka and RPC addresses, if there are relays.
     relays: Option<[String; 2]>,
     folder: PathBuf,
     binary: PathBuf,
@@ -107,6 +107,7 @@ impl Node {
         self.folder.join(format!("node-{}.log", self.number))
     }
 
+    /// The file that receives the node's standard output.
     fn said(&self) -> PathBuf {
         self.folder.join(format!("node-{}.out", self.number))
     }
@@ -115,7 +116,7 @@ impl Node {
     pub(super) fn launch(&mut self, how: &[&str]) -> Result<(), Error> {
         let around = if self.is_apart { Network::within(self.number) } else { network::tied() };
         let mut command = network::wrapped(&around, &self.binary);
-        // What is set for this command is not meant for its nodes.
+        // The nodes must not inherit the variables that configure this command.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             let is_replaced = self.has_bucket && text.starts_with("AWS_");
@@ -204,7 +205,7 @@ impl Node {
         }
     }
 
-    /// What a process that ended by itself left behind, for people.
+    /// A message that says `what` the node did, with the end of its log.
     pub(crate) fn last_words(&self, what: &str) -> String {
         self.failed(what).to_string()
     }
@@ -217,7 +218,7 @@ impl Node {
         }
     }
 
-    /// SIGKILL. The process may take a moment: [`Self::wait`].
+    /// Sends SIGKILL. The process may take a moment to exit, which [`Self::wait`] waits for.
     pub(crate) fn kill(&mut self) -> Result<(), Error> {
         if let Some(child) = &mut self.child {
             child.kill()?;
@@ -226,28 +227,28 @@ impl Node {
         Ok(())
     }
 
-    /// SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     pub(crate) fn pause(&mut self) -> Result<(), Error> {
         self.signal(Signal::STOP)?;
         self.enter(State::Paused);
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&mut self) -> Result<(), Error> {
         self.signal(Signal::CONT)?;
         self.enter(State::Up);
         Ok(())
     }
 
-    /// SIGTERM.
+    /// Asks the process to stop, with SIGTERM.
     pub(crate) fn terminate(&mut self) -> Result<(), Error> {
         self.signal(Signal::TERM)?;
         self.enter(State::Down);
         Ok(())
     }
 
-    /// Waits until the process is gone. Gives whether it went by itself.
+    /// Waits until the process has exited. Returns false if it had to be killed after `STOP_MAX`.
     pub(crate) async fn wait(&mut self) -> Result<bool, Error> {
         let begun = Instant::now();
         let mut was_killed = false;

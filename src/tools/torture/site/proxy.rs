@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// Its settings and logs, below the run's folder.
+/// The directory for the proxy's settings and logs, below the run's folder.
 pub(super) const FOLDER: &str = "proxy";
 
 const START_MAX: Duration = Duration::from_secs(30);
@@ -51,7 +51,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// `nodes` are `HOST:PORT`.
+    /// Starts the proxy in front of `nodes`, each `HOST:PORT`, and waits until it listens.
     pub(super) async fn start(
         kind: ProxyKind,
         results: &Path,
@@ -103,8 +103,8 @@ impl Drop for Proxy {
     }
 }
 
-/// One process that writes only to its folder. nginx sends the upstream's name as `Host`, which a
-/// port on loopback checks.
+/// Configures nginx as one process that writes only to its folder. The upstream is called
+/// `localhost` because nginx sends that name as `Host`, which a port on loopback checks.
 fn nginx_config(address: SocketAddr, nodes: &[String], has_tls: bool) -> String {
     let servers: String = nodes.iter().map(|node| format!("server {node}; ")).collect();
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
@@ -119,7 +119,7 @@ fn nginx_config(address: SocketAddr, nodes: &[String], has_tls: bool) -> String 
     )
 }
 
-/// The timeouts are those of Debian's file.
+/// Configures HAProxy, with the timeouts of Debian's default file.
 fn haproxy_config(address: SocketAddr, nodes: &[String], has_tls: bool) -> String {
     let tls = if has_tls { " ssl verify none" } else { "" };
     let server = |(node, number): (&String, u32)| format!("  server node{number} {node}{tls}\n");

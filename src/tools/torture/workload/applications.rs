@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// Requests a second to one partition. Higher rates make larger batches.
+/// The most requests per second to one partition. Higher rates make larger batches.
 const REQUESTS_MAX: u64 = 100;
 
 const TRANSACT_EVERY: Duration = Duration::from_millis(500);
@@ -186,7 +186,7 @@ pub(crate) fn leader_acks_keys(world: &World) -> Vec<Key> {
     keys
 }
 
-/// Writes a little more than so many bytes to each of those keys, as fast as their leaders accept them.
+/// Writes a little more than `bytes` to each `acks=1` key, as fast as its leader accepts them.
 pub(crate) async fn burst(world: &World, bytes: u64) {
     let role = Role::LeaderAcks;
     let cluster = match connect(world).await {
@@ -230,7 +230,7 @@ impl Writer {
         }
     }
 
-    /// Sends so many new records, and notes the outcome.
+    /// Sends `count` new records, and records the outcome.
     async fn attempt(
         &self,
         world: &World,
@@ -293,7 +293,7 @@ impl Writer {
 struct Sender {
     cluster: Arc<Cluster>,
     acks: Acks,
-    /// Spaces pad each value to so many bytes.
+    /// The length to which each value is padded with spaces.
     width: usize,
 }
 

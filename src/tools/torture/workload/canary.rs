@@ -13,7 +13,7 @@ use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
 use purlin_client_core::{Admin, Error};
 use std::time::{Duration, Instant};
 
-/// Enough for every node to lead one.
+/// The topic has enough partitions for every node to lead one.
 const PARTITIONS: i32 = 9;
 
 /// The age of the records by their own timestamps: more than the default retention.

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Record keys.
+/// The number of record keys.
 pub(super) const KEYS: u64 = 200;
 
-/// Records that are under way together, each of another key.
+/// The number of records in flight at once, each with another key.
 const BURST: u64 = 50;
 
 /// How long some keys are written before others are.
@@ -26,7 +26,7 @@ pub(super) fn register(key: u64) -> Register {
     Register { name: format!("record {key}"), node: None }
 }
 
-/// Lives until the run is over.
+/// Writes bursts of records until the run is over.
 pub(super) async fn live(world: Arc<World>) {
     let process = world.new_process();
     let mut written: BTreeMap<u64, u64> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! After all faults: everything takes writes, and everything that is there is read.
+//! The final phase of a run, which writes to every partition and reads every record back.
 
 use super::driver::Sender;
 use super::queue::{consumer_options, send, take};
@@ -17,7 +17,7 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long every node may take to learn the last value of a setting, or of a topic.
 pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 
-/// Writes to every key until each has taken something, for as long as `timeout`. True if all did.
+/// Writes to every key, with retries for up to `timeout`. Returns whether all accepted a write.
 pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
     let until = Instant::now() + timeout;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
@@ -46,7 +46,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
             Ok(sender) if send(world, process, &sender, vec![(key, value)]).await => return true,
             Ok(_) => {}
             Err(error) => {
-                // It was never sent, but the key was tried.
+                // The failed send is recorded, so that the checker knows that this key was tried.
                 let step = Step::Send { key, value, offset: None };
                 let action = Action::Steps(vec![step]);
                 world.recorder.note(process, Kind::Invoke, action.clone(), None);
@@ -58,7 +58,8 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     false
 }
 
-/// Reads every key from its first offset to its end, again and again for as long as `timeout`.
+/// Reads every key from its first offset to its end. After an error it starts again, for up to
+/// `timeout`.
 ///
 /// # Errors
 /// When that cannot be done.
@@ -113,7 +114,7 @@ async fn to_the_end(world: &World, topics: &[String]) -> Result<Consumer, Error>
     Ok(consumer)
 }
 
-/// Reads what is at hand. Gives whether there is more to come.
+/// Reads the batches that are ready. Returns whether more may follow.
 async fn read_some(
     world: &World,
     consumer: &mut Consumer,

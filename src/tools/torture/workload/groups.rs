@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// Members at once.
+/// The number of concurrent members.
 pub(super) const MEMBERS: usize = 3;
 
 /// A member that is away for longer loses its partitions.
@@ -21,10 +21,10 @@ const POLL_INTERVAL_MS_MAX: u64 = 5_000;
 /// How long a member waits for records before it looks whether the run is over.
 const POLL_MAX: Duration = Duration::from_millis(500);
 
-/// Between two commits of a member that behaves.
+/// The commit interval of a well-behaved member.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 
-/// Lives until the run is over.
+/// Runs one member after another until the run is over.
 pub(super) async fn live(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
@@ -92,9 +92,9 @@ struct Member {
     world: Arc<World>,
     process: Process,
     consumer: GroupConsumer,
-    /// What the history says that it has: epoch and keys.
+    /// The epoch and keys that were last recorded in the history.
     reported: Option<(i32, Vec<Key>)>,
-    /// Where its keys stood when it was told, or committed last.
+    /// The position of each key at the last assignment or commit.
     committed: BTreeMap<Key, LogOffset>,
 }
 
@@ -103,7 +103,8 @@ impl Member {
         Self { world, process, consumer, reported: None, committed: BTreeMap::new() }
     }
 
-    /// Gives what the member had when it crashed, if it does not know that.
+    /// Reads and commits until the member ends. After some crashes it returns the membership, with
+    /// which a zombie then tries to commit.
     async fn live(mut self) -> Option<Membership> {
         let mut chance = self.world.chance(self.process);
         while !self.world.is_over() {
@@ -116,7 +117,8 @@ impl Member {
                 0 => {
                     let held = self.consumer.membership().filter(|_| chance.chance(50));
                     if let Some(held) = held.clone() {
-                        // It may come back while this is still its own, and have read nothing of it.
+                        // The zombie may still own these keys, so the history must show the
+                        // assignment.
                         self.report(held, None);
                     }
                     self.leave(false).await;
@@ -126,7 +128,7 @@ impl Member {
                     self.leave(true).await;
                     return None;
                 }
-                // Away, now and then for too long.
+                // The member stalls, sometimes for longer than its poll interval.
                 2 => {
                     let away_ms = chance.below(2 * POLL_INTERVAL_MS_MAX);
                     tokio::time::sleep(Duration::from_millis(away_ms)).await;
@@ -146,7 +148,7 @@ impl Member {
         self.world.recorder.note(self.process, kind, action, error);
     }
 
-    /// Reads what is there. Gives whether the member can go on.
+    /// Polls once. Returns whether the member can continue.
     async fn read(&mut self) -> bool {
         let empty = Action::Steps(vec![Step::Poll(BTreeMap::new())]);
         let next = match timeout(POLL_MAX, self.consumer.next()).await {
@@ -179,8 +181,8 @@ impl Member {
         }
     }
 
-    /// Takes down what the member has, if that has changed. `from` is where a key stood before the
-    /// records that were handed out last.
+    /// Records the member's assignment if it has changed. `from` is a key's position before the
+    /// batch that was just returned.
     fn report_owned(&mut self, from: Option<(Key, LogOffset)>) {
         if let Some(held) = self.consumer.membership() {
             self.report(held, from);
@@ -209,13 +211,13 @@ impl Member {
 
     /// Commits all that was read.
     async fn commit(&mut self) {
-        // Whoever had a key meanwhile must not seem to have it still.
+        // The history must show the current owner before the commit.
         self.report_owned(None);
         let Some(held) = self.consumer.membership() else { return };
         let partition_offsets =
             held.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
         let offsets = by_key(&self.world, partition_offsets);
-        // With nothing new nobody would be asked, and an answer of ours is no fact about the cluster.
+        // With nothing new the client sends no request, so its success would prove nothing.
         if offsets == self.committed {
             return;
         }
@@ -236,11 +238,11 @@ impl Member {
         self.world.recorder.end(self.process, action, error);
     }
 
-    /// Goes, with a good-bye or without.
+    /// Ends the member. It leaves its group if `politely` is set, and otherwise just vanishes.
     async fn leave(self, politely: bool) {
         self.note(Kind::Invoke, Action::Crash, None);
         if politely {
-            // Whether anybody heard it, the session tells in the end.
+            // If the request to leave fails, the session expires instead.
             let _ = timeout(Duration::from_secs(5), self.consumer.close()).await;
         }
     }

@@ -1,6 +1,6 @@
-//! Sends batches again that were stored before, as a client does whose answer got lost. Whoever leads by
-//! then has to know them by producer and sequence, and must not store them twice. Now and then a batch leaves
-//! out sequence numbers: it has to be refused, and must not be there.
+//! Resends stored batches, as a client does after a lost response. The current leader must
+//! recognize them by producer and sequence, and must not store them twice. Some batches skip
+//! sequence numbers: those must be rejected, and must never be read.
 
 use super::{REST, Workload, World};
 use crate::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
@@ -18,37 +18,37 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Processes that do this.
+/// The number of producers in this workload.
 pub(super) const PROCESSES: usize = 6;
 
 /// Records of one batch, at most.
 const BATCH_MAX: u64 = 4;
 
-/// Batches that a broker knows again: Kafka's clients have no more under way.
+/// How many recent batches a broker deduplicates. Kafka's clients have no more in flight.
 pub(super) const REMEMBERED: usize = 5;
 
-/// Sequence numbers that are left out, and for how many of a hundred batches.
+/// How many sequence numbers a gap skips, and below, the percentage of batches with a gap.
 const GAP: i32 = 1_000;
 const GAPS_PERCENT: u64 = 4;
 
-/// How long a batch is tried before nobody knows what became of it: longer than most faults last, so that it
-/// comes again to a leader that had it, and lost it.
+/// How long a batch is retried. It outlasts most faults, so that a retry reaches a leader that had
+/// the batch and lost it.
 pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 
-/// Between two batches. So few are written that a partition remembers those from before a fault.
+/// The pause between batches, so that a partition still remembers those from before a fault.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What a batch came to.
+/// The result of one attempt to send a batch.
 enum Fate {
-    /// It is stored, here if the broker says so.
+    /// The batch is stored, at this offset if the broker returned one.
     Stored(Option<LogOffset>),
-    /// Not now, or nobody knows.
+    /// The error is retriable, or no response arrived.
     Again(Option<ErrorCode>),
-    /// Never, under this producer.
+    /// The error is final for this producer.
     Refused(ErrorCode),
 }
 
-/// Whether a broker that answers so has certainly not stored the batch. One that leads no more may have.
+/// Whether this error proves that the batch was not stored. A deposed leader may have stored it.
 fn is_left_out(code: ErrorCode) -> bool {
     use ErrorCode as E;
     matches!(code, E::NotEnoughReplicas | E::OutOfOrderSequenceNumber | E::InvalidRecord)
@@ -57,7 +57,7 @@ fn is_left_out(code: ErrorCode) -> bool {
 /// A batch that is stored.
 struct Stored {
     batch: Bytes,
-    /// Where, if the broker said so. Whoever is asked later has to say the same.
+    /// The base offset, if the broker returned it. Every later response must return the same.
     place: Option<(Register, LogOffset)>,
     was_repeated: bool,
 }
@@ -75,13 +75,13 @@ struct Client {
     leaders: BTreeMap<Key, NodeId>,
 }
 
-/// Lives until the run is over.
+/// Runs one producer after another until the run is over.
 pub(super) async fn live(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         match Client::start(world.clone(), process).await {
             Ok(client) => client.live().await,
-            // Nothing was done yet.
+            // The producer did not start, so there is nothing to record.
             Err(_) => tokio::time::sleep(REST).await,
         }
     }
@@ -103,7 +103,7 @@ impl Client {
         })
     }
 
-    /// Sends until something went wrong for good: what follows would be out of sequence.
+    /// Sends until a batch fails for good, after which later batches would be out of sequence.
     async fn live(mut self) {
         let keys = self.world.keys();
         while !self.world.is_over() {
@@ -112,7 +112,7 @@ impl Client {
             if !self.send(key).await {
                 return;
             }
-            // Whoever leads since then has to know all of them.
+            // A new leader must recognize every remembered batch.
             let (topic, partition) = self.world.place(key);
             let leader = self.cluster.leader(&topic, partition).map(|(leader, _)| leader);
             if let Some(leader) = leader
@@ -122,7 +122,7 @@ impl Client {
                     self.repeat(key, batch_index).await;
                 }
             }
-            // Perhaps of another key, and long ago.
+            // Sometimes a random batch is repeated too, perhaps an old one of another key.
             let index = usize::try_from(self.chance.below(keys.len() as u64)).unwrap_or_default();
             if let Some(key) = keys.get(index).copied().filter(|_| self.chance.chance(50)) {
                 let stored = self.stored.get(&key).map_or(0, Vec::len) as u64;
@@ -133,11 +133,11 @@ impl Client {
         }
     }
 
-    /// Sends a new batch until it is stored. Gives whether the sequence goes on.
+    /// Sends a new batch, with retries. Returns whether the producer can continue its sequence.
     async fn send(&mut self, key: Key) -> bool {
         let count = 1 + self.chance.below(BATCH_MAX);
         let known = self.sequences.get(&key).copied();
-        // Where nothing is known of the producer, anything may come first.
+        // A partition that does not know the producer accepts any first sequence.
         let has_gap = known.is_some() && self.chance.chance(GAPS_PERCENT);
         let sequence = known.unwrap_or_default().wrapping_add(if has_gap { GAP } else { 0 });
         let mut batch = BatchBuilder::new(Compression::None);
@@ -159,7 +159,7 @@ impl Client {
         };
         self.note(Kind::Invoke, sends(None), None);
         let until = Instant::now() + DELIVERY_MAX;
-        // Whether every try was answered, and the batch not stored.
+        // Whether every attempt so far certainly did not store the batch.
         let mut is_nowhere = true;
         loop {
             match self.produce(key, batch.clone()).await {
@@ -230,7 +230,7 @@ impl Client {
             Ok((ErrorCode::DuplicateSequenceNumber, _)) => Fate::Stored(None),
             Ok((code, _)) if !code.is_retriable() => Fate::Refused(code),
             other => {
-                // Somebody else may lead by now; if nobody knows, the next try asks again.
+                // The leader may have changed. If the refresh fails, the next attempt repeats it.
                 let _ = self.cluster.refresh(Some(&[&topic])).await;
                 Fate::Again(other.ok().map(|(code, _)| code))
             }

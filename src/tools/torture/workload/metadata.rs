@@ -20,16 +20,16 @@ use std::time::{Duration, Instant};
 /// A setting that takes any large number and changes nothing for a run.
 const SETTING: &str = "retention.ms";
 
-/// The second one. Its default is no value of ours.
+/// The setting that accompanies every other value. Its default is no value that a run writes.
 const EVERY_OTHER: &str = "max.compaction.lag.ms";
 
-/// Added to a value that is there without what was written with it: nobody wrote that.
+/// Added to a value whose two settings disagree, so that the checker sees an unwritten value.
 const TORN: u64 = 1 << 40;
 
-/// What the first value is, less one: as a time it never comes.
+/// Added to each value, so that the retention is too long to delete anything.
 const BASE: u64 = 1_000_000_000_000;
 
-/// Lets writer and asker take turns.
+/// Lets `query_settled` pause the writer.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     rests: AtomicBool,
@@ -39,7 +39,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Whether the writer may write. It says when that is over.
+    /// Whether the writer may write. If so, it must call `end` afterwards.
     fn begin(&self) -> bool {
         self.writes.store(true, Ordering::SeqCst);
         let may_write = !self.rests.load(Ordering::SeqCst);

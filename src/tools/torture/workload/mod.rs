@@ -78,14 +78,14 @@ use tokio::task::JoinHandle;
 /// How long a client may look for a broker, or wait for a response: much less than a fault lasts.
 const CLIENT_TIMEOUT_MS: u64 = 3_000;
 
-/// After an error that came at once.
+/// The pause before the next attempt after an error.
 const REST: Duration = Duration::from_millis(100);
 
 /// Settings of topics whose records are all read back in the end, whatever the defaults of the cluster are.
 const KEEPS_ALL: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
-/// Of each partition, if there are brokers enough.
+/// The replicas of each partition, if there are enough brokers.
 pub(super) const REPLICAS: usize = 3;
 
 /// A kind of load.
@@ -109,17 +109,17 @@ impl Workload {
         [Self::Queue, Self::Idempotent, Self::Groups, Self::Compact, Self::Metadata];
 }
 
-/// How much is done.
+/// The workloads of a run, and their rates and sizes.
 #[derive(Debug, Clone)]
 pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
-    /// The same for `pipelined`.
+    /// Whether the workload `pipelined` runs too.
     pub(super) has_pipelined: bool,
     /// Whether this is a routine run, whose topics keep their defaults.
     pub(super) is_routine: bool,
-    /// Whether one of them has a replication factor that nobody chose, and that follows the cluster.
+    /// Whether one topic has the default replication factor, which follows the cluster's size.
     pub(super) has_unchosen_factor: bool,
     /// Whether a fault damages the node that was in sync last.
     pub(super) corrupts_last_replica: bool,
@@ -135,11 +135,11 @@ pub(super) struct Load {
     pub(super) rate: u64,
     /// Processes that send and read.
     pub(super) clients: u32,
-    /// Whether librdkafka speaks for those, in builds that have it.
+    /// Whether those processes use librdkafka, in builds that have it.
     pub(super) librdkafka: bool,
     pub(super) topics: u32,
     pub(super) partitions: u32,
-    /// Of each partition; else as many as there are brokers, up to three.
+    /// The replicas of each partition. The default is the number of brokers, up to three.
     pub(super) replicas: Option<i16>,
 }
 
@@ -150,14 +150,14 @@ pub(super) struct World {
     pub(super) bootstrap: Vec<Address>,
     security: Mutex<Security>,
     pub(super) load: Load,
-    /// What keeps the topics of this run apart from those of others on the same cluster.
+    /// The prefix of this run's topic and group names.
     name: String,
     seed: u64,
     /// The next value of each key.
     values: Vec<AtomicU64>,
-    /// Of the workload `metadata`, as what follows.
+    /// Pauses the writer of the workload `metadata` while every node is checked.
     turns: metadata::Turns,
-    /// Topics that were made so far, and up to which they were deleted, or are about to be.
+    /// The progress of the workload `metadata` in creating topics, and below in deleting them.
     topics_made: AtomicU64,
     topics_deleted: AtomicU64,
     processes: AtomicU32,
@@ -173,7 +173,8 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Makes the topics. Leaves out what the brokers do not speak: [`Self::workloads`].
+    /// Creates the topics. Workloads that the brokers do not support are dropped from
+    /// [`Self::workloads`].
     pub(super) async fn prepare(
         bootstrap: Vec<Address>,
         security: Security,
@@ -265,7 +266,7 @@ impl World {
         Ok(())
     }
 
-    /// How a client connects that starts now.
+    /// The security settings for a client that starts now.
     fn security(&self) -> Security {
         self.security.lock().clone()
     }
@@ -280,7 +281,7 @@ impl World {
         self.recorder.event(ROUTINE, event);
     }
 
-    /// What is done to this cluster.
+    /// The selected workloads that this cluster supports.
     pub(super) fn workloads(&self) -> &[Workload] {
         &self.load.workloads
     }
@@ -296,7 +297,7 @@ impl World {
         names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
 
-    /// What there is to be written to, for people.
+    /// Describes the main topics, for the report.
     pub(super) fn layout(&self) -> String {
         let Load { topics, partitions, .. } = self.load;
         let replicas = self.load.replicas.unwrap_or_default();
@@ -307,7 +308,7 @@ impl World {
         format!("{topics} topics of {partitions} partitions with {replicas} replicas each{others}")
     }
 
-    /// Whether there are replicas enough to ask for two of them.
+    /// Whether there are enough replicas for a minimum ISR of two to survive the loss of one.
     fn can_spare_one(&self) -> bool {
         self.load.replicas.is_some_and(|replicas| replicas >= 3)
     }
@@ -372,7 +373,8 @@ impl World {
         self.cluster(client_id).await.map(Admin::new)
     }
 
-    /// For the setup before any fault, where a timeout ends the run and only means a slow machine.
+    /// A client with a long request timeout, for the setup, where a timeout would end the run and
+    /// only means a slow machine.
     async fn patient_cluster(&self) -> Result<Arc<Cluster>, Error> {
         let usual = cluster_options(self.bootstrap.clone(), "torture");
         let options = ClusterOptions { request_timeout_ms: 10 * CLIENT_TIMEOUT_MS, ..usual };
@@ -423,7 +425,7 @@ impl World {
         (0..self.load.topics).map(|number| self.topic(number)).collect()
     }
 
-    /// Also those of [`Self::pair_topics`].
+    /// The names of the main topics and of [`Self::pair_topics`].
     fn all_topics(&self) -> Vec<String> {
         self.topics()
             .into_iter()
@@ -444,7 +446,7 @@ impl World {
         (0..self.load.topics * self.load.partitions).map(Key).collect()
     }
 
-    /// Where a key is.
+    /// The topic and partition of a key.
     pub(super) fn place(&self, key: Key) -> (String, i32) {
         let partition = i32::try_from(key.0 % self.load.partitions);
         (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
@@ -462,12 +464,12 @@ impl World {
         counter.map_or(0, |counter| counter.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The number of a process that has not been.
+    /// Allocates an unused process number.
     fn new_process(&self) -> Process {
         Process::Client(self.processes.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Chance of its own for each process.
+    /// A random generator for this process, derived from the run's seed.
     fn chance(&self, process: Process) -> Seeded {
         let Process::Client(number) = process else { return Seeded::new(self.seed) };
         Seeded::new(self.seed.wrapping_add(u64::from(number).wrapping_mul(0x9e37_79b9)))
@@ -506,7 +508,7 @@ impl World {
                     }
                 }
                 Workload::Groups => {
-                    // Somebody has to write what they read.
+                    // The members need a writer, even without the workload `queue`.
                     if !self.load.workloads.contains(&Workload::Queue) {
                         for _ in 0..self.load.clients.div_ceil(2) {
                             running.push(spawn::spawn("torture queue", queue::live(self.clone())));
@@ -550,7 +552,7 @@ fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
         request_timeout_ms: CLIENT_TIMEOUT_MS,
         first_timeout_ms: CLIENT_TIMEOUT_MS,
         retry_backoff_ms: 20,
-        // A node that was cut off may have told old news.
+        // Metadata is refreshed often, because an isolated node may have returned a stale view.
         metadata_age_ms_max: 2_000,
     }
 }
@@ -577,7 +579,7 @@ pub(super) async fn patiently<T, E, F: Future<Output = Result<T, E>>>(
     }
 }
 
-/// What was to be done and never succeeded: nothing was tested there.
+/// A caveat for each workload in which nothing succeeded, and which therefore tested nothing.
 pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let has_worked =
         |workload: &&Workload| world.worked[**workload as usize].load(Ordering::Relaxed);

@@ -25,7 +25,7 @@ const PAIRS: [Pair; 5] = [
     UNCHOSEN,
 ];
 
-/// The topic of this pair is created without a replication factor, and nobody ever chooses one for it.
+/// The pair whose topic is created with the default replication factor, and never given another.
 const UNCHOSEN: Pair = Pair { factor: 3, insync_min: 3 };
 
 /// How many replicas a write waits for.

@@ -26,10 +26,10 @@ pub(super) const PROCESSES: usize = 8;
 /// The longest pause between two batches in flight, in which leadership can change.
 const GAP_MS_MAX: u64 = 60;
 
-/// Attempts that go to any replica, as with stale metadata.
+/// The percentage of attempts that go to any replica, as with stale metadata.
 const STALE_PERCENT: u64 = 50;
 
-/// Bursts after which a producer ends, so that partitions often meet an unknown one.
+/// The chance that a producer ends after a burst, so that partitions often meet a new one.
 const END_PERCENT: u64 = 30;
 
 /// A batch of one record, with its offset if a response named it.
@@ -43,7 +43,7 @@ struct Producer<'a> {
     key: Key,
     id: ProducerId,
     epoch: ProducerEpoch,
-    /// Of the oldest unacknowledged batch.
+    /// The sequence number of the oldest unacknowledged batch.
     sequence: i32,
 }
 

@@ -17,7 +17,7 @@ pub(crate) async fn unwritable(world: &World, keys: &[Key], limit: Duration) -> 
 }
 
 /// Writes for `hold`, and then until each partition has acknowledged a write or stalled for
-/// `stall`. No partition is left alone before all are done.
+/// `stall`. Writes to every partition continue until all are done, so that none seems to stall.
 pub(crate) async fn probe(world: &World, hold: Duration, stall: Duration) {
     let until = Instant::now() + hold;
     let keys = world.keys();

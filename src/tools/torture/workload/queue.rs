@@ -10,14 +10,14 @@ use purlin_client_core::{ConsumerOptions, Error, StartAt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Records of one operation, at most, unless the rate takes more. They are under way together, so that
-/// retries can go wrong.
+/// The most records in one operation, unless the rate needs more. They are in flight together,
+/// which exposes bugs in retries.
 const BURST_MAX: u64 = 8;
 
-/// Operations a second that a process sends at high rates; between them it reads.
+/// How many bursts a process sends per second at high rates. It reads between them.
 const BURSTS_PER_SECOND: u64 = 20;
 
-/// Sends in a row, when a process is behind its rate: then it reads.
+/// The most bursts that a process sends in a row before it reads, even if it is behind its rate.
 const SENDS_IN_A_ROW_MAX: u32 = 5;
 
 /// How long a process that is behind its rate waits for records.
@@ -29,10 +29,10 @@ const POLL_MAX: Duration = Duration::from_millis(300);
 /// How far behind its rate a process may be and still catch up.
 const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
-/// Records of one read, at most, roughly.
+/// A read stops once it has this many records.
 const POLL_RECORDS_MAX: usize = 2_000;
 
-/// Bytes of a record's value, at least: longer ones fill segments sooner.
+/// The length to which values are padded, so that segments fill sooner.
 const VALUE_BYTES: usize = 100;
 
 /// One process with its clients.
@@ -44,13 +44,13 @@ struct Client {
     reader: Reader,
 }
 
-/// Lives until the run is over.
+/// Runs one process after another until the run is over.
 pub(super) async fn live(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         match Client::start(world.clone(), process).await {
             Ok(client) => client.live().await,
-            // Nothing was done yet.
+            // The client did not start, so there is nothing to record.
             Err(_) => tokio::time::sleep(REST).await,
         }
     }
@@ -64,7 +64,7 @@ impl Client {
     }
 
     async fn live(mut self) {
-        // So many records a second from all together; between sends there is time to read.
+        // Each process sends an equal share of the rate.
         let per_second = (self.world.load.rate / u64::from(self.world.load.clients).max(1)).max(1);
         let burst_max = BURST_MAX.max(2 * per_second / BURSTS_PER_SECOND);
         let mut send_at = Instant::now();
@@ -83,7 +83,7 @@ impl Client {
                         sends_in_a_row += 1;
                         let count = self.send(burst_max).await;
                         let due = send_at + Duration::from_micros(1_000_000 * count / per_second);
-                        // What a fault has cost is not made up for in one go.
+                        // The process does not catch up on all the sends that a fault has delayed.
                         send_at = due.max(Instant::now() - CATCH_UP_MAX);
                     } else {
                         sends_in_a_row = 0;
@@ -98,13 +98,13 @@ impl Client {
         self.world.recorder.note(self.process, kind, action, error);
     }
 
-    /// Goes over to other keys, mostly from somewhere near their end.
+    /// Assigns a new random set of keys, usually starting near their ends.
     async fn assign(&mut self) {
         let start = if self.chance.chance(10) { StartAt::Earliest } else { StartAt::Tail(500) };
         let keys = self.world.keys().into_iter();
         let keys: Vec<Key> = keys.filter(|_| self.chance.chance(50)).collect();
         let from_start = start == StartAt::Earliest;
-        // Keys that stay are not gone on with where they stood.
+        // An empty assignment tells the checker that every key starts at a new position.
         let none = Action::Assign(Assign { keys: Vec::new(), from_start: false });
         self.world.recorder.done(self.process, none);
         let action = Action::Assign(Assign { keys: keys.clone(), from_start });
@@ -113,10 +113,10 @@ impl Client {
         self.world.recorder.end(self.process, action, error);
     }
 
-    /// Sends some records, and gives how many.
+    /// Sends a burst of records, and returns their number.
     async fn send(&mut self, burst_max: u64) -> u64 {
         let all = self.world.keys().len() as u64;
-        // Few keys, so that several records of one are under way together.
+        // A burst uses at most two keys, so that several records of one key are in flight together.
         let some = [self.chance.below(all), self.chance.below(all)];
         let count = 1 + self.chance.below(burst_max);
         let records: Vec<(Key, Value)> = (0..count)
@@ -132,7 +132,7 @@ impl Client {
         count
     }
 
-    /// Reads what there is, waiting for it no longer than that.
+    /// Reads the available records, and waits up to `timeout` for the first.
     async fn poll(&mut self, timeout: Duration) {
         self.note(Kind::Invoke, Action::Steps(vec![Step::Poll(Seen::new())]), None);
         let mut seen = Seen::new();
@@ -151,7 +151,7 @@ impl Client {
         let has_failed = error.is_some();
         self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
         if has_failed {
-            // The reader may not know where it stands.
+            // The reader may have lost its position.
             self.assign().await;
         }
     }
@@ -167,8 +167,8 @@ pub(super) fn consumer_options() -> ConsumerOptions {
     }
 }
 
-/// Sends records together, and takes down which of them were acknowledged. Of the others nobody knows,
-/// unless none was ever taken.
+/// Sends a burst, and records which of its records were acknowledged. The others are indeterminate,
+/// unless the client accepted none. Returns whether any was acknowledged.
 pub(super) async fn send(
     world: &World,
     process: Process,
@@ -204,7 +204,7 @@ pub(super) async fn send(
     kind == Kind::Ok
 }
 
-/// The records of a batch, added to what was seen. Gives how many there were.
+/// Adds the records of a batch to `seen`, and returns their number.
 pub(super) fn take(world: &World, batch: Batch, seen: &mut Seen) -> Result<usize, Error> {
     let (topic, partition) = batch.place();
     let Some(key) = world.key(&topic, partition) else { return Ok(0) };
@@ -219,6 +219,6 @@ pub(super) fn take(world: &World, batch: Batch, seen: &mut Seen) -> Result<usize
 
 pub(super) fn value_of(bytes: Option<&[u8]>) -> Value {
     let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
-    // Nobody sends 0: bytes that are no number are a value that nobody wrote.
+    // No client sends 0, so bytes that are not a number show as a phantom read.
     text.and_then(|text| text.trim_end().parse().ok()).unwrap_or_default()
 }

@@ -21,7 +21,7 @@ pub(super) const FIRST_PENDING: i64 = -6;
 /// How long a topic's uploads may take to catch up, once nothing is broken or written.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
-/// The choices of one run.
+/// The tiering settings that a run's seed draws.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tiering {
     local_retention: (&'static str, &'static str),

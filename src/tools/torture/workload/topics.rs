@@ -1,5 +1,5 @@
-//! Makes topics and deletes them again, and asks every node whether they are there. On one node a topic
-//! comes once and goes once.
+//! Creates and deletes topics, and asks every node whether they exist. On each node a topic must
+//! appear once and disappear once.
 
 use super::end::LEARN_MAX;
 use super::{REST, World};
@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// What the register of a topic says: it was made, it was deleted.
+/// The values of a topic's register.
 const MADE: u64 = 1;
 const DELETED: u64 = 2;
 
-/// Topics that are there at one time, and asked about together.
+/// How many topics exist at one time.
 const KEPT: usize = 4;
 
-/// Between two changes.
+/// The pause between two changes, and between two rounds of reads.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// What the names of these registers begin with.
@@ -39,7 +39,7 @@ fn register(number: u64, node: Option<i32>) -> Register {
     Register { name: format!("{REGISTER}{number}"), node }
 }
 
-/// Makes and deletes until the run is over.
+/// Creates and deletes topics until the run is over.
 pub(super) async fn write(world: Arc<World>) {
     let process = world.new_process();
     let mut there = VecDeque::new();
@@ -50,7 +50,8 @@ pub(super) async fn write(world: Arc<World>) {
         };
         let mut went_well = true;
         while went_well && !world.is_over() {
-            // One that nobody knows of may come later, and is not touched again.
+            // A topic whose creation is indeterminate may appear later, so it is never touched
+            // again.
             let number = world.topics_made.load(Ordering::Relaxed) + 1;
             went_well = change(&world, process, &admin, number, MADE).await;
             world.topics_made.store(number, Ordering::Relaxed);
@@ -67,7 +68,7 @@ pub(super) async fn write(world: Arc<World>) {
     }
 }
 
-/// Makes or deletes a topic, and gives whether that is certain.
+/// Creates or deletes a topic, and returns whether that was acknowledged.
 async fn change(world: &World, process: Process, admin: &Admin, number: u64, value: u64) -> bool {
     let action = Action::Write(register(number, None), value);
     world.recorder.note(process, Kind::Invoke, action.clone(), None);
@@ -86,7 +87,7 @@ async fn change(world: &World, process: Process, admin: &Admin, number: u64, val
 /// Asks each node in turn until the run is over.
 pub(super) async fn read(world: Arc<World>) {
     let process = world.new_process();
-    // Where a topic was seen: not there any more means deleted, and not yet heard of.
+    // A missing topic counts as deleted only on a node that has shown it before.
     let mut seen: BTreeSet<(NodeId, u64)> = BTreeSet::new();
     while !world.is_over() {
         let Ok(cluster) = world.cluster("torture-topics").await else {
@@ -130,7 +131,7 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
             Err(Error::refused("the topics of a node", ErrorCode::LeaderNotAvailable, None))
         }
         Some(ErrorCode::UnknownTopicOrPartition) => Ok(false),
-        // Without a leader it is there all the same.
+        // A topic without a leader still exists.
         Some(ErrorCode::None | ErrorCode::LeaderNotAvailable) => Ok(true),
         code => {
             let code = code.unwrap_or(ErrorCode::UnknownServerError);
@@ -139,8 +140,8 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
     }
 }
 
-/// Asks every node for all topics of the run, once it has had time to learn of them. What became of some is
-/// not known; those are left out.
+/// Reads the run's topics from every node, once it has had time to learn of them. Topics whose last
+/// change is indeterminate are left out.
 ///
 /// # Errors
 /// When a node does not answer.

@@ -1,4 +1,5 @@
-//! Questions beside the load, whose answers must not go back, or are drawn in the report.
+//! Polls high watermarks and committed offsets, which must not regress, and leaders, which the
+//! report draws.
 
 use super::tier::LATEST;
 use super::{REST, World, by_key};
@@ -11,10 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two questions.
+/// The pause between two requests for a high watermark.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Between two looks at who leads.
+/// How often the leaders are polled.
 const LEADERS_EVERY: Duration = Duration::from_millis(250);
 
 /// Notes each change of the controller, or of a leader of the main topics.
@@ -85,7 +86,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
         let action = |reported| Action::Watermark(Watermark { key: *key, reported });
         if world.recorder.query(process, action, query(&world, &client, *key)).await.is_err() {
             let (topic, _) = world.place(*key);
-            // The next question goes to whoever leads by then.
+            // The refresh sends the next request to the current leader.
             let _ = client.refresh(Some(&[&topic])).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -112,7 +113,7 @@ pub(super) async fn committed(world: Arc<World>) {
     while !world.is_over() {
         tokio::time::sleep(10 * POLL_INTERVAL).await;
         let Ok(admin) = world.admin("torture-watch").await else { continue };
-        // Anew for each connection, so that every node gets asked.
+        // A new client connects after 20 requests, so that other nodes are asked too.
         for _ in 0..20 {
             let querying = async {
                 let rows = admin.committed(&group).await?.into_iter();

@@ -1,5 +1,5 @@
-//! A member that crashed and, as far as it knows, did not: long after its session has ended it commits what
-//! it had read. Nobody may listen, once another has its partitions.
+//! A zombie group member, which commits its old positions long after its session has expired. The
+//! commit must be rejected once another member owns its partitions.
 
 use super::World;
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Process};
@@ -13,10 +13,10 @@ use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long it is away: longer than its session lasts.
+/// How long the zombie is silent, which is longer than its session lasts.
 const AWAY: Duration = Duration::from_secs(8);
 
-/// Between two looks whether the run is over.
+/// How often it checks whether the run is over.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Waits, and commits what the member had, under its old name and epoch.

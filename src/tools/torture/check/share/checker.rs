@@ -15,6 +15,7 @@ const TIMER_SLACK: u64 = 50_000;
 /// A leader's delivery state may follow its epoch by this much.
 const EPOCH_SLACK: u64 = 500_000;
 
+/// The rule that a history violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// The group passed a record that was neither accepted nor dead-lettered.
@@ -28,10 +29,10 @@ pub(crate) enum Kind {
     /// Delivered within its back-off, or beyond the limit.
     BadRetry,
     DeadLetterTwice,
-    /// Without a reason, or with another record's copy.
+    /// A dead letter has no cause, or carries another record's value.
     WrongDeadLetter,
     AbortedDelivered,
-    /// Not the committed record at its offset.
+    /// A delivered record is not the committed record at its offset.
     WrongRecord,
     /// Delivered before its time.
     Early,
@@ -68,6 +69,7 @@ struct Acknowledgement {
     lost: Option<u64>,
 }
 
+/// The final state of a queue, after its group has finished all jobs.
 struct Drained {
     entry: u64,
     ends: Vec<i64>,
@@ -239,7 +241,8 @@ impl History {
             .min()
     }
 
-    /// A negative `node` stands for any.
+    /// Whether `node` certainly led the partition in one epoch from `from` to `to`. A negative
+    /// `node` stands for any.
     fn has_one_leader(&self, at: At, node: i32, from: u64, to: u64) -> bool {
         let partition = (at.0, at.1);
         let last_node = if node < 0 { i32::MAX } else { node };
@@ -252,8 +255,8 @@ impl History {
         self.receivers.contains(&one.session.0)
     }
 
-    /// An accept or a renewal that was lost although its lock ran. A repeated release or reject is
-    /// rightly lost, and so is a renewal after another's accept.
+    /// Finds an accept or a renewal whose receipt was reported lost before its lock expired. That
+    /// report is correct for a repeated release or reject, and for a renewal after an accept.
     fn lost_early(&self, queue: &Queue, one: &Delivery) -> Option<&Acknowledgement> {
         let at = one.job.0;
         let expiry = one.requested + queue.lock_ms * 1_000;

@@ -58,7 +58,7 @@ pub(crate) enum Event {
         received: u64,
         jobs: Vec<(Job, i16)>,
     },
-    /// Noted before they are sent.
+    /// Acknowledgements that are about to be sent.
     Acknowledging {
         session: Session,
         sent: u64,
@@ -79,7 +79,7 @@ pub(crate) enum Event {
         received: u64,
         jobs: Vec<At>,
     },
-    /// A node led a partition in this epoch at some time between the two.
+    /// A node led a partition in this epoch at some time between `asked` and `received`.
     Led {
         queue: u8,
         partition: i32,

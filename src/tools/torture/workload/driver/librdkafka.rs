@@ -1,4 +1,4 @@
-//! The same by librdkafka.
+//! The sender and the reader of the workload `queue`, implemented with librdkafka.
 
 use super::{DELIVERY_MS_MAX, Seen, Trouble};
 use crate::history::{Key, LogOffset};
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 /// Records of one read, at most.
 const READ_MAX: usize = 500;
 
-/// Tells nobody of refused connections: that is what a run is about.
+/// Discards librdkafka's logs and errors, because failed connections are expected in a run.
 #[derive(Clone)]
 struct Silent;
 
@@ -83,7 +83,7 @@ pub(in crate::workload) struct Reader {
 fn consumer(world: &World) -> Result<StreamConsumer<Silent>, Trouble> {
     let mut config = config(world);
     config.set("group.id", "torture-librdkafka").set("enable.auto.commit", "false");
-    // Whoever is told to go elsewhere should say so, not go.
+    // An offset that is out of range must be an error, and not a silent reset.
     config.set("auto.offset.reset", "error").set("fetch.wait.max.ms", "200");
     config.create_with_context(Silent).map_err(|error| error.to_string())
 }
@@ -93,10 +93,10 @@ impl Reader {
         Self { consumer: None, flows: false }
     }
 
-    /// Drops the client. It waits for its own threads, and must not hold up ours.
+    /// Drops the client on another thread, because it blocks until its own threads have ended.
     fn drop_client(&mut self) {
         if let Some(consumer) = self.consumer.take() {
-            // Without a thread it does.
+            // If no thread starts, the client is dropped here.
             let _ = spawn::thread("torture-librdkafka", move || drop(consumer));
         }
     }
@@ -119,8 +119,8 @@ impl Reader {
         }
         self.flows = false;
         self.drop_client();
-        // A client that is assigned anew while it still stops what it had ends in an assertion of its own
-        // (librdkafka 2.12, `rktp_started`).
+        // Each assignment gets a new client. Reassigning one that is still stopping its partitions
+        // fails an assertion (librdkafka 2.12, `rktp_started`).
         let consumer = self.consumer.insert(consumer(world)?);
         consumer.assign(&list).map_err(|error| error.to_string())
     }
@@ -142,7 +142,7 @@ impl Reader {
                 Ok(message) => message.map_err(|error| error.to_string())?,
                 Err(_) => break,
             };
-            // What is there comes at once.
+            // After the first record, only those that are ready are taken.
             time_limit = Duration::ZERO;
             if let Some(key) = world.key(message.topic(), message.partition()) {
                 let text = message.payload().and_then(|value| std::str::from_utf8(value).ok());

@@ -1,5 +1,5 @@
-//! What speaks for the processes of `queue`: our own client, or librdkafka (feature `librdkafka`), so that a
-//! fault of ours on both sides cannot hide itself.
+//! The Kafka client of the workload `queue`: Purlin's own, or librdkafka (feature `librdkafka`), so
+//! that the same bug in Purlin's client and broker cannot hide itself.
 
 #[cfg(feature = "librdkafka")]
 mod librdkafka;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a record may be under way before nobody knows what became of it.
+/// The delivery timeout, after which a record's outcome is unknown.
 pub(super) const DELIVERY_MS_MAX: u64 = 8_000;
 
-/// What is wrong where only librdkafka would do.
+/// The error for a run that asks for librdkafka in a build without it.
 #[cfg(not(feature = "librdkafka"))]
 const ABSENT: &str = "this build has no librdkafka";
 
-/// What went wrong, as the history tells it.
+/// The text of an error, as the history records it.
 pub(super) type Trouble = String;
 
 /// Records that were read: by key, in the order in which they came.
@@ -29,13 +29,13 @@ pub(super) type Seen = BTreeMap<Key, Vec<(LogOffset, Value)>>;
 
 /// Sends records.
 pub(super) enum Sender {
-    /// Ours.
+    /// Purlin's producer.
     Native(Producer),
     #[cfg(feature = "librdkafka")]
     Librdkafka(librdkafka::Sender),
 }
 
-/// A record under way.
+/// A record in flight.
 pub(super) enum UnderWay {
     Native(Delivery),
     #[cfg(feature = "librdkafka")]
@@ -81,7 +81,8 @@ impl Sender {
 }
 
 impl UnderWay {
-    /// Waits until the record is stored, and gives where, if the broker told. After an error nobody knows.
+    /// Waits until the record is stored, and returns its offset if the broker gave one. After an
+    /// error the outcome is unknown.
     pub(super) async fn wait(self) -> Result<Option<LogOffset>, Trouble> {
         let offset = match self {
             Self::Native(delivery) => {
@@ -90,14 +91,14 @@ impl UnderWay {
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka(delivery) => librdkafka::outcome(delivery).await?,
         };
-        // A repeated batch may be acknowledged without one.
+        // A duplicate batch may be acknowledged without an offset.
         Ok(Some(offset).filter(|offset| *offset >= 0))
     }
 }
 
 /// Reads keys of its choice.
 pub(super) enum Reader {
-    /// Ours; none until it has keys.
+    /// Purlin's consumer, which is created at the first assignment.
     Native(Option<Box<Consumer>>),
     #[cfg(feature = "librdkafka")]
     Librdkafka(librdkafka::Reader),
@@ -140,7 +141,7 @@ impl Reader {
         }
     }
 
-    /// Reads what comes first within that time, and gives how many records those are.
+    /// Adds the first records that arrive within `time_limit` to `seen`, and returns their number.
     pub(super) async fn read(
         &mut self,
         world: &World,
@@ -162,7 +163,7 @@ impl Reader {
         }
     }
 
-    /// Whether more can be had at once.
+    /// Whether more records may be ready without a wait.
     pub(super) fn has_ready(&self) -> bool {
         match self {
             Self::Native(consumer) => {

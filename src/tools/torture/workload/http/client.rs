@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// For a whole response. It also cuts streams at an arbitrary byte.
+/// The timeout for a whole response. It also cuts streams at an arbitrary byte.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 /// A client that abandons a request does so within this many milliseconds.
@@ -19,16 +19,16 @@ const ABANDON_MS_MAX: u64 = 60;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Failure {
-    /// 429 or 503. The request may have taken effect.
+    /// A temporary failure, such as status 429 or 503. The request may have taken effect.
     #[error("{0}")]
     Retriable(String),
-    /// No whole response. The request may have taken effect, or may do so later.
+    /// No whole response arrived. The request may have taken effect, or may do so later.
     #[error("{0}")]
     NoResponse(String),
-    /// The same, because the client hung up on purpose.
+    /// The client hung up on purpose. The request may still take effect.
     #[error("the client abandoned the request")]
     Abandoned,
-    /// Any other status than 200 or 204, with its body.
+    /// An unexpected status or a malformed response, with its body.
     #[error("status {0}: {1}")]
     Refused(u16, String),
 }
@@ -124,7 +124,8 @@ impl Client {
         self.parse_body(&self.open(method, path, complete).await?.text().await?)
     }
 
-    /// nginx asks in HTTP/1.0, where a body without a length seems whole if its node dies.
+    /// Parses a JSON body. Behind a proxy a truncated one counts as no response, because nginx uses
+    /// HTTP/1.0, where a body without a length seems whole if its node dies.
     pub(super) fn parse_body(&self, text: &str) -> Result<Value, Failure> {
         serde_json::from_str(text).map_err(|error| match error.is_eof() && self.proxy.is_some() {
             true => Failure::NoResponse("the response was truncated".to_owned()),

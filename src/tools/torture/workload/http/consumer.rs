@@ -50,7 +50,7 @@ pub(super) struct Consumer {
     is_in_doubt: bool,
     /// The offset after the last received record of each partition.
     received: Offsets,
-    /// The commits that were last seen.
+    /// The group's committed offsets, as last read.
     committed: Offsets,
     progress: Progress,
 }
@@ -90,7 +90,8 @@ impl Consumer {
         let _ = self.observe().await;
     }
 
-    /// A record that was committed without being delivered never comes, and the checker reports it.
+    /// Whether every acknowledged record was received or committed. One that was committed without
+    /// being delivered never arrives, and the checker reports it.
     fn has_passed_all(&self) -> bool {
         let mut next = self.received.clone();
         for (partition, committed) in &self.committed {
@@ -111,7 +112,7 @@ impl Consumer {
         let (polled, ()) = tokio::join!(self.poll(POLL_MS), self.run.write(&mut chance));
         self.take(polled)?;
         self.observe().await?;
-        // By turns, so that even a short run has both.
+        // The two ways to abandon a request take turns, so that even a short run has both.
         self.steps += 1;
         match self.steps {
             step if step % 48 == 4 => self.abandon_response().await,
@@ -221,7 +222,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Dies after the head of a response. Nothing of it may be committed.
+    /// Hangs up after the head of a response, none of whose records may be committed.
     async fn abandon_response(&mut self) -> Result<(), Failure> {
         self.run.write(&mut self.chance).await;
         self.is_in_doubt = true;
@@ -239,7 +240,7 @@ impl Consumer {
         self.observe().await
     }
 
-    /// Dies during a poll, and polls again as its own successor.
+    /// Hangs up during a poll, and polls the same instance again.
     async fn abandon_poll(&mut self) -> Result<(), Failure> {
         self.catch_up().await?;
         let is_behind = |committed: &Offsets| {
@@ -278,7 +279,7 @@ impl Consumer {
             let mut newer = std::pin::pin!(self.poll(1));
             match timeout(ARRIVAL_MAX, &mut newer).await {
                 Ok(polled) => polled,
-                // Without faults it has arrived, and waits behind the abandoned one.
+                // Without faults the newer poll has arrived, and waits behind the abandoned one.
                 Err(_) if !self.has_seen_faults() => {
                     tokio::join!(newer, self.run.write(&mut chance)).0
                 }

@@ -1,4 +1,5 @@
-//! A position in a topic, which moves from node to node. Some of its requests are abandoned.
+//! A read position in a topic, which is sent to another node with each request. Some of its
+//! requests are abandoned.
 
 use super::client::{abandon_some, parse};
 use super::{Client, Failure};
@@ -19,12 +20,12 @@ pub(super) enum Mode {
     Events,
 }
 
-/// Starts at the beginning of its topic.
+/// A reader's position, which starts at the beginning of its topic.
 pub(super) struct Cursor {
     path: String,
     mode: Mode,
     after: Option<String>,
-    /// What it has passed, and its owner has yet to take.
+    /// The records that the cursor has passed, and that `read` has yet to return.
     records: Vec<Value>,
     bytes_per_second: Option<u32>,
 }
@@ -35,7 +36,7 @@ impl Cursor {
         Self { path, mode, after: None, records: Vec::new(), bytes_per_second: None }
     }
 
-    /// `None` reads at full speed.
+    /// Limits the speed at which responses are read. `None` reads at full speed.
     pub(super) fn set_pace(&mut self, bytes_per_second: Option<u32>) {
         self.bytes_per_second = bytes_per_second;
     }
@@ -100,7 +101,7 @@ impl Cursor {
     /// Adds the next part of the body to `text`. Returns false at its end.
     async fn receive(&self, response: &mut Response, text: &mut String) -> Result<bool, Failure> {
         let Some(chunk) = response.chunk().await? else { return Ok(false) };
-        // All of it is ASCII.
+        // The body is ASCII, so a chunk never splits a character.
         text.push_str(&String::from_utf8_lossy(&chunk));
         if let Some(rate) = self.bytes_per_second {
             tokio::time::sleep(Duration::from_secs(chunk.len() as u64) / rate).await;

@@ -22,13 +22,13 @@ const READER: &str = "slow HTTP reader";
 const PARTITIONS_MAX: i32 = 16;
 const RECORDS_MAX: u64 = 6;
 
-/// Of the few values that make a backlog larger than the buffers of sockets.
+/// The padding of a few values, which makes a backlog larger than the buffers of sockets.
 const PADDING_BYTES: usize = 24 * 1024;
 
 /// The slowest of a reader's paces, in bytes a second. The others are its multiples.
 const PACE_MIN: u32 = 50_000;
 
-/// Half of the time for which nodes remember an `Idempotency-Key`.
+/// How long a write is retried: half of the time for which nodes remember an `Idempotency-Key`.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
 pub(super) struct Growing {
@@ -131,7 +131,7 @@ impl Growing {
         }
     }
 
-    /// Returns whether to start again.
+    /// Reads the topic from its start as one reader. Returns whether to start again.
     async fn follow(&self, reader: u32, mode: Mode, chance: &mut Seeded) -> bool {
         let mut cursor = Cursor::new(&self.topic, mode);
         let mut next = Offsets::new();

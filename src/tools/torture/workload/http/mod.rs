@@ -35,7 +35,7 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub(crate) struct Http {
     pub(super) client: Client,
-    /// The highest offset that a writer was told, which every reader must reach.
+    /// The highest acknowledged offset of each key, which every reader must reach.
     written: Mutex<BTreeMap<Key, LogOffset>>,
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
     tokio::time::sleep(REST).await;
 }
 
-/// Tells the checker of a routine run since when a process has got nothing done.
+/// Tells the checker of a routine run how long a process has made no progress.
 pub(super) fn note_wait(world: &World, role: &str, since: Instant) {
     let waited = since.elapsed();
     if world.load.is_routine && waited > WAIT_NOTED {

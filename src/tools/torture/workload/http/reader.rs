@@ -18,7 +18,7 @@ pub(super) struct Reader {
     http: Arc<Http>,
     keys: Vec<Key>,
     cursor: Cursor,
-    /// Not yet in the history.
+    /// The records that were read, but are not yet in the history.
     seen: Seen,
     last_offsets: BTreeMap<Key, LogOffset>,
     advanced: Instant,

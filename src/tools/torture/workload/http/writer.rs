@@ -16,13 +16,13 @@ const RECORDS_MAX: u64 = 4;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Far below the time for which nodes remember a key.
+/// How long a write is retried, which is far less than nodes remember an `Idempotency-Key`.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The records of one request, all of one topic.
 struct Post {
     records: Vec<(Key, Value)>,
-    /// Without a key, it is sent only once, and only the node retries.
+    /// Whether it has an `Idempotency-Key`. Without one the client sends it only once.
     has_key: bool,
     begun: Instant,
 }
@@ -86,7 +86,7 @@ impl Post {
 pub(super) async fn live(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
     let process = world.new_process();
     let mut chance = world.chance(process);
-    // Kept for a while, so that a failover can come before its repeat.
+    // An acknowledged request is kept for a while, so that a failover can precede its repetition.
     let mut earlier: Option<(Post, Vec<LogOffset>)> = None;
     while !world.is_over() {
         let count = 1 + chance.below(RECORDS_MAX);

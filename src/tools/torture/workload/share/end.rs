@@ -10,7 +10,8 @@ use purlin_client_core::{Admin, Consumer, ConsumerOptions, Error, StartAt};
 use std::time::{Duration, Instant};
 
 impl Run {
-    /// `timeout` bounds the time without progress, so that a slow machine raises no alarm.
+    /// Drains the queue and reads it back. `timeout` bounds the time without progress, so that a
+    /// slow machine raises no alarm.
     pub(crate) async fn finish(self, timeout: Duration) {
         let members = futures::future::join(self.work_calmly(), self.work_calmly());
         let drained = tokio::select! {
@@ -29,7 +30,7 @@ impl Run {
         }
     }
 
-    /// The start offsets once the lag is zero.
+    /// Waits until the group's lag is zero, and returns its start offsets.
     async fn drain(&self, timeout: Duration) -> Result<Vec<i64>, String> {
         let mut least = i64::MAX;
         let mut since = Instant::now();
@@ -95,7 +96,7 @@ impl Run {
         Some((at, number(header("delivery.count"))?))
     }
 
-    /// The committed records up to the high watermark, so it waits for an open transaction.
+    /// Reads the committed records up to the high watermark, which waits for any open transaction.
     async fn read(&self, topic: &str, partitions: i32) -> Result<Vec<ConsumerRecord>, Error> {
         let cluster = self.cluster().await?;
         let all: Vec<i32> = (0..partitions).collect();

@@ -27,7 +27,7 @@ struct Received {
     job: Job,
     deliveries: i16,
     receipt: String,
-    /// False if it was redriven.
+    /// Whether the job is the original record, and not a redriven copy.
     is_original: bool,
 }
 
@@ -97,7 +97,7 @@ impl Worker {
                 self.acknowledge(&Vec::from_iter(jobs.iter().map(|job| (job, Ack::Renew)))).await;
                 sleep(lock / 4).await;
             }
-            // Long enough for a change of leader.
+            // This pause is long enough for a change of leader.
             6..16 => sleep(lock / 3).await,
             _ => sleep(Duration::from_millis(self.chance.below(40))).await,
         }

@@ -21,18 +21,18 @@ struct Member<'a> {
     process: u32,
     chance: Seeded,
     consumer: ShareConsumer,
-    /// Whether it makes no trouble of its own, as when the queue is drained.
+    /// Whether the member never misbehaves, as while the queue is drained.
     is_calm: bool,
 }
 
 impl Run {
-    /// One member after the other, until the run is over.
+    /// Runs one member after another, until the run is over.
     pub(super) async fn work(self) {
         while self.rest().await {
             let Some(mut member) = self.join(false).await else { continue };
             while !self.world.is_over() && member.step().await {}
             if member.chance.chance(30) || self.world.is_over() {
-                // It has no acknowledgements left that the history lacks.
+                // Closing sends no acknowledgement that the history lacks.
                 drop(member.consumer.close().await);
             } else {
                 self.reached("member crashed");
@@ -63,7 +63,7 @@ impl Run {
 }
 
 impl Member<'_> {
-    /// True so many times in a thousand.
+    /// True in `per_thousand` of a thousand calls, unless the member is calm.
     fn misbehaves(&mut self, per_thousand: u64) -> bool {
         !self.is_calm && self.chance.below(1_000) < per_thousand
     }
@@ -102,7 +102,7 @@ impl Member<'_> {
             self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
             tokio::time::sleep(lock / 4).await;
         } else if !self.is_calm {
-            // Longer jobs let a second owner show.
+            // A longer job gives the checker time to see a second owner.
             let ms_max = if self.chance.chance(8) { 500 } else { 40 };
             tokio::time::sleep(Duration::from_millis(self.chance.below(ms_max))).await;
         }
@@ -118,7 +118,7 @@ impl Member<'_> {
         true
     }
 
-    /// Some jobs fail by their fate, and others by chance.
+    /// Chooses a record's acknowledgement, or none. Some jobs always fail, and others at random.
     fn decide(&mut self, record: &ShareRecord) -> Option<Ack> {
         let written =
             record.headers.first().and_then(|header| super::number(header.value.as_deref()));
@@ -134,7 +134,7 @@ impl Member<'_> {
         }
     }
 
-    /// One session at a time, so that each outcome belongs to one.
+    /// Sends acknowledgements one session at a time, so that each outcome belongs to one session.
     async fn commit(&mut self, acks: Vec<(&ShareRecord, Ack)>) {
         let run = self.run;
         let mut by_session: BTreeMap<Session, Vec<(&ShareRecord, Ack)>> = BTreeMap::new();
@@ -142,7 +142,7 @@ impl Member<'_> {
             by_session.entry(self.session(record)).or_default().push((record, ack));
         }
         for (session, acks) in by_session {
-            // The last of two for one record replaces the first, also in the client.
+            // A later acknowledgement of a record replaces an earlier one, as in the client.
             let last: BTreeMap<At, Ack> =
                 acks.iter().map(|(record, ack)| (run.job(record).0, *ack)).collect_tree();
             let sent = run.now();

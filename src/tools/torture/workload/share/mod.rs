@@ -27,14 +27,14 @@ use tokio::time::Instant;
 
 const QUEUES: u8 = 3;
 
-/// Of each topic.
+/// The partitions of each topic.
 const PARTITIONS: i32 = 2;
 
-/// Of each group.
+/// The members of each group.
 const MEMBERS: usize = 3;
 const HTTP_WORKERS: usize = 2;
 
-/// Between two questions for a partition's leader epoch.
+/// How often a partition's leader epoch is polled.
 const WATCH_EVERY: Duration = Duration::from_millis(300);
 
 pub(super) const SHORT_LOCKS: &str = "group.share.min.record.lock.duration.ms=1000";
@@ -58,13 +58,13 @@ pub(crate) struct Share {
     begun: Instant,
     ids: AtomicU64,
     has_accepted: AtomicBool,
-    /// False if the cluster is too old for that.
+    /// Whether the cluster supports delayed jobs and redrives, which older releases lack.
     has_waiting_jobs: AtomicBool,
 }
 
 impl Share {
-    /// The first queue always has key order, and the second never. Neither is compacted, which
-    /// excuses missing records.
+    /// Draws the features of the queues. The first always has key order, and the second never.
+    /// Neither is compacted, because compaction would excuse missing records.
     pub(crate) fn draw(seed: u64) -> Arc<Self> {
         let mut chance = Seeded::new(seed.rotate_left(17));
         let queue = |number| Queue {
@@ -87,7 +87,7 @@ impl Share {
         })
     }
 
-    /// For people.
+    /// Describes each queue in a line of progress output.
     pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
         self.queues.iter().map(|queue| format!("share: {queue:?}"))
     }
@@ -97,7 +97,7 @@ impl Share {
     }
 }
 
-/// One queue in its run.
+/// Runs the clients of one queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     world: Arc<World>,
@@ -106,7 +106,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Empty if the run lacks this workload.
+    /// One `Run` for each queue, or none if the run lacks this workload.
     pub(crate) fn all(world: &Arc<World>) -> Vec<Self> {
         let Some(share) = &world.load.share else { return Vec::new() };
         let run = |&queue| Self { world: world.clone(), share: share.clone(), queue };
@@ -188,7 +188,8 @@ impl Run {
         running
     }
 
-    /// The second queue keeps to the path that opens no batch.
+    /// Whether jobs may be delayed. The second queue has no delays, to test the path on which the
+    /// broker does not decode batches.
     fn has_delays(&self) -> bool {
         self.queue.number != 1
     }
@@ -285,7 +286,8 @@ impl Run {
     }
 }
 
-/// Some jobs fail until they are redriven. Dead letters are frequent, so that crashes meet them.
+/// The fixed failure of a job, if it has one, which lasts until the job is redriven. Dead letters
+/// are frequent, so that crashes coincide with them.
 fn fate((_, id, _): Job, is_original: bool) -> Option<Ack> {
     match id % 50 {
         0 if is_original => Some(Ack::Release),

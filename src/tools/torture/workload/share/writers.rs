@@ -72,7 +72,8 @@ impl Run {
         (jobs, are_all)
     }
 
-    /// Waits for so many turns, and while the group is far behind. False once the run is over.
+    /// Waits for `turns` intervals between bursts, and while the group is far behind. Returns false
+    /// once the run is over.
     async fn pace(&self, turns: u64, admin: &Admin, checked: &mut Instant) -> bool {
         // All queues together get a quarter of `--rate`.
         let turn_ms = 1_000 * (BURST_MAX / 2) * u64::from(QUEUES) * 4 / self.world.load.rate.max(1);
@@ -135,7 +136,7 @@ impl Run {
         }
     }
 
-    /// `None` if the producer cannot go on.
+    /// Runs one transaction. Returns `None` if the producer cannot continue.
     async fn transaction(
         &self,
         producer: &mut TransactionalProducer,
@@ -150,7 +151,7 @@ impl Run {
         let ids = sent.iter().map(|((id, _), _)| *id).collect();
         let (jobs, are_all) = self.stored(sent).await;
         if chance.chance(5) {
-            // Records of the other writer wait behind it.
+            // The open transaction holds back the records of the other writer.
             tokio::time::sleep(Duration::from_millis(chance.below(1_500))).await;
         }
         if !are_all || chance.chance(35) {

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Slow enough for compaction to overtake a backup of this workload's topics.
+/// A `--max-rate` that is slow enough for compaction to overtake a backup of these topics.
 const SLOW_RATE: &str = "16384";
 
 /// Groups that are read from each restored snapshot.
@@ -75,7 +75,8 @@ impl Run {
         }
     }
 
-    /// The error has the output of a backup that did not finish.
+    /// Takes a backup, restores it and reads it. The error has the output of a backup that did not
+    /// finish.
     async fn back_up(&self, flags: &[&str], limit: Option<Duration>) -> Result<(), String> {
         let tools = &self.state.tools;
         let folder = tools.backup_folder().to_string_lossy().into_owned();

@@ -39,7 +39,7 @@ pub(crate) struct Tools {
 /// A command that has ended.
 #[derive(Debug, Default)]
 pub(crate) struct Done {
-    /// `None` if it was killed, or did not start.
+    /// The exit code, or `None` if the command was killed or did not start.
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -61,7 +61,7 @@ impl Tools {
         self.folder.join(BACKUP)
     }
 
-    /// For a second target, with files of its own.
+    /// The same tools with a subdirectory of their own, for a second node to restore into.
     pub(super) fn nested(&self) -> Self {
         Self { folder: self.folder.join(WORK), ..self.clone() }
     }
@@ -70,7 +70,8 @@ impl Tools {
         self.folder.join(WORK).join(format!("{name}.{extension}"))
     }
 
-    /// `name` names the files that take its output.
+    /// Starts a command whose output goes to files called `name`. With `is_source` it addresses the
+    /// cluster under test.
     fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<Running> {
         fs::create_dir_all(self.folder.join(WORK))?;
         let mut command = network::wrapped(&network::tied(), &self.binary);

@@ -1,4 +1,4 @@
-//! The time in a backup must not count towards retention.
+//! Checks that the time that records spend in a backup does not count towards retention.
 //!
 //! A restored topic gets a retention by which all its records are due, if that time counted. The model
 //! then checks how far its log start moves.
@@ -29,14 +29,15 @@ const PAUSE_MS_MIN: i64 = 1_500;
 const WATCH: Duration = Duration::from_millis(700);
 
 impl Run {
-    /// Waits until a backup that ended at this time is old enough. Returns its time so far.
+    /// Waits until a backup that ended at `ended` is old enough. Returns the span from then to now.
     pub(super) async fn let_backup_age(&self, ended: i64) -> Range<i64> {
         let left_ms = u64::try_from(ended + PAUSE_MS_MIN - self.now()).unwrap_or(0);
         sleep(Duration::from_millis(left_ms)).await;
         ended..self.now()
     }
 
-    /// `pause` lies between the end of the backup and the start of its restore into `cluster`.
+    /// Shortens the retention of a restored topic, and records how its log start moves. `pause`
+    /// lies between the end of the backup and the start of its restore into `cluster`.
     pub(super) async fn watch_expiry(
         &self,
         cluster: &Arc<Cluster>,

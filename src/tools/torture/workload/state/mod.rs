@@ -35,10 +35,10 @@ use std::time::{Duration, Instant};
 use swarm::Feature;
 use tokio::task::JoinHandle;
 
-/// Of each topic.
+/// The partitions of each topic.
 const PARTITIONS: i32 = 2;
 
-/// The history's clock and the wall clock are rounded differently.
+/// A margin for the different rounding of the history's clock and the wall clock.
 const ROUNDING_MS: i64 = 10;
 
 /// `retention.ms` of the topic whose records expire.
@@ -47,14 +47,14 @@ const RETENTION_MS: i64 = 15_000;
 /// What a topic is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
-    /// Compacted.
+    /// A compacted topic.
     Table,
-    /// Compacted, and its records can be deleted.
+    /// A compacted topic whose records can also be deleted.
     Mixed,
-    /// Keeps every record that no client deletes.
+    /// The unlimited topic, which keeps every record that no client deletes.
     Log,
     Expiring,
-    /// Compacted. Its only writer deletes it and creates it again.
+    /// A compacted topic that its only writer deletes and creates again.
     Recreated,
 }
 
@@ -93,17 +93,17 @@ pub(crate) struct State {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Lacks a topic while it is being recreated.
+    /// The current topic of each role. One is missing while it is being recreated.
     topics: BTreeMap<Role, Topic>,
     /// Groups that commit outside transactions, and those that commit within.
     groups: BTreeSet<String>,
     transactional_groups: BTreeSet<String>,
-    /// Acknowledged tombstones that no reader has missed yet, by id.
+    /// Acknowledged tombstones that have not yet been seen to expire, by id.
     tombstones: BTreeMap<u64, writers::Tombstone>,
     /// Each wiped node with its successor, in order.
     replaced: Vec<(NodeId, NodeId)>,
     has_written: bool,
-    /// Between the end of the load and the final reads.
+    /// The standby cluster, which is kept here between the end of the load and the final reads.
     standby: Option<standby::Standby>,
     /// Writers wait until this time of the history.
     paused_until: i64,
@@ -115,7 +115,7 @@ impl State {
     }
 }
 
-/// The workload in its run.
+/// Runs the clients of the workload.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     world: Arc<World>,
@@ -123,7 +123,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// `None` if the run lacks this workload.
+    /// The workload of this run, or `None` if the run lacks it.
     pub(crate) fn of(world: &Arc<World>) -> Option<Self> {
         Some(Self { world: Arc::clone(world), state: world.load.state.clone()? })
     }
@@ -256,7 +256,7 @@ impl Run {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Nothing is ever half done under this lock.
+        // No update is left half done while this lock is held.
         self.state.known.lock()
     }
 
@@ -301,7 +301,7 @@ impl Run {
         self.world.admin("torture-state").await
     }
 
-    /// Waits for so many milliseconds. False once the run is over.
+    /// Waits for `ms` milliseconds. Returns false once the run is over.
     async fn rest(&self, ms: u64) -> bool {
         let until = Instant::now() + Duration::from_millis(ms);
         while !self.world.is_over() && Instant::now() < until {

@@ -46,7 +46,8 @@ impl Run {
         are_deleted
     }
 
-    /// `count` says how many of the offsets that the first partition holds are deleted.
+    /// Deletes records from the first partition. `count` maps the number of offsets that it holds
+    /// to the number to delete.
     pub(super) async fn delete_from(
         &self,
         topic: &Topic,
@@ -110,7 +111,8 @@ impl Run {
             };
             let has_left = self.reassign(&topic, index, &away).await.is_some();
             self.rest(chance.below(4_000)).await;
-            // Also after a request without a response, and once more after the run.
+            // The move is undone even if its request had no response, and is tried once after the
+            // run.
             while self.reassign(&topic, index, &home).await.is_none() {
                 if !self.rest(500).await {
                     return;
@@ -147,7 +149,7 @@ impl Run {
         (is_settled && away.len() >= 2 && away != home).then_some((home, away))
     }
 
-    /// `None` unless the move completes soon.
+    /// Moves the partition to `replicas`. Returns `None` unless the move completes soon.
     async fn reassign(&self, topic: &Topic, partition: i32, replicas: &[NodeId]) -> Option<()> {
         let admin = self.admin().await.ok()?;
         let one =
@@ -162,8 +164,8 @@ impl Run {
         None
     }
 
-    /// Replicas in sync must never differ, also after corruption: a reader could see it before an
-    /// audit.
+    /// Audits the replicas regularly. Those in sync must never differ, even after corruption,
+    /// because a reader could see the difference before an audit does.
     pub(super) async fn audit_often(self) {
         while self.rest(10_000).await {
             match self.audit().await {
@@ -177,7 +179,7 @@ impl Run {
         }
     }
 
-    /// Every replica was read just before, and the model checks those readings.
+    /// Runs the last audit, which must pass now that all faults are healed.
     pub(super) async fn audit_finally(&self) {
         let until = Instant::now() + AUDIT_MAX;
         loop {

@@ -41,7 +41,7 @@ impl Run {
             let objects =
                 self.state.tools.bucket.iter().flat_map(|bucket| bucket.objects()).collect_tree();
             if let Err(error) = self.restore_point(&objects).await {
-                // Its files are left as they are.
+                // No further restore runs, so the files of this one remain for inspection.
                 return self.world.recorder.fault(
                     BAD_BACKUP,
                     format!("the bucket does not restore: {error}"),

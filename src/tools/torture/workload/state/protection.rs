@@ -14,7 +14,7 @@ use purlin_client_core::{Admin, Cluster};
 use purlin_settings::topic::DELETION_PROTECTION;
 use std::time::{Duration, Instant};
 
-/// How much later than another copy's leader this one's may follow a deletion.
+/// How much later the protected copy might follow a deletion than an unprotected one.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
 impl Run {
@@ -23,7 +23,8 @@ impl Run {
         Ok(self.topic(role).ok_or("the topic does not exist")?.place(0))
     }
 
-    /// Does nothing in a run without deletions, or with nodes of an earlier release.
+    /// Protects the standby's copy against deletions. It does nothing in a run without deletions,
+    /// or with nodes of an earlier release.
     pub(super) async fn protect(
         &self,
         standby: &mut Standby,
@@ -123,7 +124,7 @@ impl Run {
     }
 }
 
-/// At least one offset, while most records remain for the comparison after the promotion.
+/// A third of the offsets, rounded up, so that most records remain for the final comparison.
 fn third(held: u64) -> u64 {
     held.div_ceil(3)
 }
@@ -133,7 +134,7 @@ async fn set_protection(admin: &Admin, topic: &str, is_protected: bool) -> Resul
     Ok(admin.alter_configs(&Resource::Topic(topic.to_owned()), &[change], false).await?)
 }
 
-/// A node that has not heard of the protection yet may still follow a deletion.
+/// Fails unless every node knows of the protection. One that does not may follow a deletion.
 async fn expect_protection_everywhere(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
     let request = describe_configs(TOPIC_RESOURCE, &[topic], Some(&[DELETION_PROTECTION.name]));
     for node in cluster.snapshot().brokers.into_keys() {

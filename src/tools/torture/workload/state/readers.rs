@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Between two rounds over all replicas.
+/// The pause between two rounds over all replicas.
 const ROUND_MS: u64 = 3_000;
 
 async fn offset(
@@ -218,7 +218,8 @@ impl Run {
         Ok(())
     }
 
-    /// `backup` has the name and the times of the snapshot that `admin`'s cluster was restored from.
+    /// Records a group's committed offset. `backup` has the name and the times of the snapshot that
+    /// `admin`'s cluster was restored from, if any.
     pub(super) async fn read_group(
         &self,
         admin: &Admin,

@@ -184,7 +184,7 @@ impl Scan {
     }
 }
 
-/// A record that no client wrote like this gets the id 0, which no write has.
+/// Parses a record. One that no client wrote in this form gets the id 0, which no write has.
 fn row(offset: i64, record: &Record) -> Row {
     let number = |bytes: Option<&[u8]>| str::from_utf8(bytes?).ok()?.parse::<u64>().ok();
     let id = record.headers.first().and_then(|header| number(header.value.as_deref()));

@@ -32,7 +32,7 @@ impl Standby {
         connect_to_target(self.nodes[&0].1[0].clone()).await
     }
 
-    /// Kills the node if it runs. It returns on new ports.
+    /// Starts a node on new ports, after killing it if it runs.
     async fn start(&mut self, number: u64) -> Result<(), Failure> {
         let has_run = self.nodes.remove(&number).is_some();
         let name = format!("standby-{number}");

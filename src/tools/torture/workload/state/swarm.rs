@@ -21,7 +21,7 @@ pub(super) enum Feature {
     Backups,
 }
 
-/// The choices of one run.
+/// The features and topic settings that a run's seed draws.
 #[derive(Debug, Clone)]
 pub(crate) struct Swarm {
     features: Vec<Feature>,
@@ -75,7 +75,7 @@ impl Swarm {
         std::iter::once(retention).chain(fixed.map(str::to_owned)).collect()
     }
 
-    /// For people.
+    /// Describes the choices in a line of progress output.
     pub(crate) fn describe(&self) -> String {
         let Self { features, segment_bytes, segment_ms, delete_retention_ms, hot_keys } = self;
         format!(

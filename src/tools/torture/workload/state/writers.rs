@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Transactional ids.
+/// The number of transactional ids.
 pub(super) const SLOTS: u32 = 2;
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -121,7 +121,8 @@ impl Run {
         offsets.into_iter().collect()
     }
 
-    /// Waits for so many periods, and for the end of a pause. False once the run is over.
+    /// Waits for `periods` intervals between bursts, and for the end of a pause. Returns false once
+    /// the run is over.
     async fn pace(&self, periods: u64) -> bool {
         let period_ms = (1_000_000 / BURSTS_PER_THOUSAND / self.world.load.rate.max(1)).min(1_000);
         while self.rest(periods * period_ms).await {
@@ -132,7 +133,7 @@ impl Run {
         false
     }
 
-    /// Keeps the writers quiet for so long, from now on.
+    /// Pauses the writers for `ms` milliseconds from now.
     pub(crate) fn pause_writers(&self, ms: i64) {
         self.known().paused_until = self.now() + ms;
     }
@@ -218,7 +219,7 @@ impl Run {
         format!("{}-{kind}{}", self.world.name, self.group_suffix())
     }
 
-    /// How the names of the groups that commit now end.
+    /// The suffix of the names of the groups that commit now.
     pub(super) fn group_suffix(&self) -> String {
         format!("-{}", self.now() / GROUP_MS)
     }
@@ -264,7 +265,7 @@ impl Run {
         }
     }
 
-    /// `None` if the producer cannot go on.
+    /// Runs one transaction. Returns `None` if the producer cannot continue.
     async fn transaction(
         &self,
         producer: &mut TransactionalProducer,

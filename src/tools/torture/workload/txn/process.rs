@@ -16,16 +16,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// Sends and reads after a transaction's first send, at most.
+/// The most sends and reads after a transaction's first send.
 const STEPS_MAX: u64 = 5;
 
 /// How long a read waits for records.
 const POLL_MAX: Duration = Duration::from_millis(20);
 
-/// Records of one read, at most, roughly.
+/// A read stops once it has this many records.
 const POLL_RECORDS_MAX: usize = 2_000;
 
-/// One transaction is attempted for every so many records of `--rate`.
+/// How many records of `--rate` correspond to one attempted transaction.
 const RECORDS_PER_TRANSACTION: u32 = 10;
 
 /// How a transaction is meant to end.
