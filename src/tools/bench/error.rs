@@ -7,19 +7,19 @@ use std::path::PathBuf;
 /// Why there is nothing to report.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The brokers.
+    /// A request to the brokers failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The machine.
+    /// An operation on this machine failed.
     #[error(transparent)]
     Machine(#[from] io::Error),
-    /// A process that is to be watched.
+    /// A process that was to be watched does not exist.
     #[error("there is no process {0}")]
     NoProcess(u32),
-    /// A directory that was to leave the page cache.
+    /// A directory could not be evicted from the page cache.
     #[error("{} cannot be taken out of the page cache: {}", .0.display(), .1)]
     NotEvicted(PathBuf, io::Error),
-    /// Whoever asked for it.
+    /// The user stopped the run before the measurement began.
     #[error("interrupted before anything was measured")]
     Interrupted,
 }

@@ -7,7 +7,7 @@
 //! | `seen` | which records a group has read |
 //! | `payload` | what a record carries |
 //! | `meter` | counts and times, second by second |
-//! | `outcome` | what came of it |
+//! | `outcome` | the results |
 //!
 //! Invariants:
 //! - Times begin when a record was due, not when there was time to send it: a broker that stands still is
@@ -44,42 +44,43 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use writers::{Plan, Writers};
 
-/// What a run gives.
+/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The numbers.
     pub outcome: Outcome,
-    /// The same as a page with pictures.
+    /// An HTML page with the summary and the charts.
     pub page: String,
-    /// The pictures alone, as SVG.
+    /// The charts alone, as SVG.
     pub sheet: String,
 }
 
-/// Between two lines for whoever waits.
+/// The seconds between two lines of progress output.
 const SIGN_EVERY: usize = 5;
 
-/// The same, while nothing is measured.
+/// The interval between lines of progress output while nothing is measured.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often it looks whether all is read: the end of a run that catches up is known as exactly as that.
+/// How often the run checks whether the backlog is read, which bounds the error of its duration.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// A shorter run is mostly its beginning.
+/// A run of fewer seconds is reported as unreliable, because its start-up dominates.
 const RELIABLE_RUN_S_MIN: f64 = 1.0;
 
-/// A client that waited less than this for brokers was the limit itself.
+/// A client that waited for less than this share of the time was itself the bottleneck.
 const WAIT_SHARE_MIN: f64 = 0.1;
 
-/// A machine that was busier has nothing left to tell.
+/// A machine whose CPUs were busier than this share was the bottleneck.
 const BUSY_SHARE_MAX: f64 = 0.95;
 
-/// Groups that have read less of what was written meanwhile do not keep up.
+/// Groups that read less than this share of the written records are falling behind.
 const READ_SHARE_MIN: f64 = 0.95;
 
-/// Writers that have written less of what was due do not keep up.
+/// Writers that reach less than this share of the requested rate are falling behind.
 const RATE_SHARE_MIN: f64 = 0.98;
 
-/// Runs it. `progress` hears how it goes, for people; when `stop` begins, it ends with what there is.
+/// Runs the benchmark. `progress` receives progress messages. When `stop` begins, the run ends
+/// early and reports what it has measured.
 ///
 /// # Errors
 /// When the brokers do not answer, refuse the topic, or have what cannot be read.
@@ -110,7 +111,7 @@ pub async fn run(
     };
     let result = measure(cluster, options, &topic, stop, &mut progress).await;
     if options.topic.is_none() {
-        // It is left behind where nobody may delete topics.
+        // The topic is left behind if the user may not delete topics.
         let _ = admin.delete_topic(&topic).await;
     }
     result
@@ -144,7 +145,7 @@ impl Snapshot {
         meter: &Meter,
         before: Option<&Self>,
     ) -> Self {
-        // One that ended has taken what it had taken.
+        // A process that has exited keeps its last known usage.
         let known = |index: usize| before.and_then(|before| before.brokers.get(index).copied());
         let broker = |(index, pid): (usize, &u32)| {
             usage::of(Some(*pid)).or_else(|| known(index)).unwrap_or_default()
@@ -173,13 +174,13 @@ async fn measure(
     let mut before = 0;
     let has_backlog = options.backlog_bytes > 0;
     if has_backlog {
-        // A topic that was there may hold more.
+        // An existing topic may hold older records, which the readers skip.
         start = match options.topic {
             Some(_) => StartAt::Timestamp(SystemClock.now()),
             None => StartAt::Earliest,
         };
         before = write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
-        // These may block: no client is at work now.
+        // These calls may block, because no client is running now.
         if !options.watched.is_empty() {
             // Brokers on this machine that do not sync would be read while their backlog is still being written.
             page_cache::write_back();
@@ -187,20 +188,20 @@ async fn measure(
         for folder in &options.cold {
             page_cache::evict(folder).map_err(|error| Error::NotEvicted(folder.clone(), error))?;
         }
-        // It counts from the moment at which somebody begins to read it.
+        // A run with a backlog has no warm-up, and is measured from the start of its readers.
         meter.begin_to_count();
     }
     let mut first = Snapshot::take(options, None, &meter, None);
     let readers = Readers::start(cluster, options, topic, &meter, start).await?;
-    // Beside a backlog only a fixed rate is written.
+    // While a backlog is read, records are written only if a rate was given.
     let records_max = (has_backlog && options.rate.is_none()).then_some(0);
     let plan = Plan { rate: options.rate, records_max };
     let writers = Writers::start(cluster, options, topic, &meter, plan).await?;
 
-    // The warm-up begins when everybody is there.
+    // The warm-up begins when all clients are connected.
     let begun = Instant::now();
     let mut is_counting = has_backlog;
-    // So do its seconds: were the first one short, it would take one more.
+    // Its first second begins then too, because a short one would prolong the warm-up.
     let mut last = Snapshot { at: if has_backlog { first.at } else { begun }, ..first.clone() };
     let mut resident = vec![0; options.watched.len()];
     let mut seconds = 0;
@@ -261,13 +262,12 @@ async fn measure(
     Ok(report(options, &meter, &ends))
 }
 
-/// The rate of so many records. The last second of a run may be short, and any may be long.
+/// The records per second over `within`, because an interval is seldom exactly one second.
 fn per_second(records: u64, within: Duration) -> u64 {
     (records as f64 / within.max(LOOK_EVERY).as_secs_f64()).round() as u64
 }
 
-/// Writes what is to be read later, and says how many records that are. How long it takes is no part of the
-/// results.
+/// Writes the backlog, and returns its number of records. The time that this takes is not measured.
 async fn write_backlog(
     cluster: &Target,
     options: &Options,
@@ -291,7 +291,7 @@ async fn write_backlog(
     }
 }
 
-/// Waits for something, and says so now and then.
+/// Waits for `work`, and regularly reports that it is still waiting for `what`.
 async fn patiently<T>(
     work: impl Future<Output = T>,
     what: &str,
@@ -308,7 +308,7 @@ async fn patiently<T>(
     }
 }
 
-/// A line for whoever waits.
+/// Formats a line of progress output.
 fn sign(begun: Instant, moment: &Moment, step: &str) -> String {
     let mut text = format!(
         "{:>4} s  {} records/s written, {} read",
@@ -322,7 +322,7 @@ fn sign(begun: Instant, moment: &Moment, step: &str) -> String {
     text
 }
 
-/// What is known when all is over.
+/// The measurements at the end of a run, from which the report is built.
 struct Ends {
     first: Snapshot,
     last: Snapshot,
@@ -404,7 +404,7 @@ fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     }
     if options.backlog_bytes == 0 || options.rate.is_some() {
         let waited_ns = last.counts.send_wait_ns - first.counts.send_wait_ns;
-        // While its batches are packed a writer waits for its own client.
+        // The wait for packing batches is the client's own work, and not a wait for brokers.
         let packing_ns = last.totals.packing_ns - first.totals.packing_ns;
         let waited = share(waited_ns.saturating_sub(packing_ns), f64::from(options.producers));
         let reached = written / seconds.max(f64::MIN_POSITIVE);

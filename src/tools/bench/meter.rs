@@ -13,16 +13,16 @@ const TIME_US_MAX: u64 = 3_600_000_000;
 /// Significant digits of a time.
 const DIGITS: u8 = 3;
 
-/// Records that are timed each second, about: more would take time themselves.
+/// About how many records are timed per second. Timing more would slow the client.
 const TIMED_PER_SECOND: u64 = 20_000;
 
-/// Multiplied by this, numbers in a row have upper halves without a pattern.
+/// The multiplier that hashes record numbers, to sample them without a pattern.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Which records are timed when nobody knows how many there will be.
+/// One in this many records is timed when the run has no fixed rate.
 const TIMED_EVERY: u64 = 50;
 
-/// Times, of this second and of all that counted.
+/// The latency histograms of the current second, and of the whole measurement.
 #[derive(Debug)]
 struct Times {
     now: Histogram<u64>,
@@ -38,7 +38,7 @@ impl Times {
         Self { now: empty(), all: empty() }
     }
 
-    /// Ends the second.
+    /// Ends the second and returns its latency, which joins the total if `counts` is set.
     fn turn(&mut self, counts: bool) -> Option<Latency> {
         let latency = Latency::of(&self.now);
         if counts {
@@ -49,7 +49,7 @@ impl Times {
     }
 }
 
-/// When a partition acknowledged last, and how long it was silent at most.
+/// The time of a partition's last acknowledgement, and its longest gap between two.
 #[derive(Debug, Clone, Copy)]
 struct Silence {
     last_ns: u64,
@@ -66,7 +66,7 @@ struct State {
     moments: Vec<Moment>,
 }
 
-/// One second.
+/// The rates and latencies of one second.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Moment {
     pub(super) written: u64,
@@ -75,17 +75,17 @@ pub(super) struct Moment {
     pub(super) reads: Option<Latency>,
 }
 
-/// What the clients of a run share.
+/// The counters and latencies that all clients of a run update.
 #[derive(Debug)]
 pub(super) struct Meter {
     begun: Instant,
-    /// What tells this run's records from others.
+    /// The id that distinguishes this run's records from others.
     pub(super) run: u32,
-    /// One of so many records is timed.
+    /// One in `every` records is timed.
     every: u64,
     records_read: AtomicU64,
     bytes_read: AtomicU64,
-    /// How long clients had nothing to do but to wait, all together.
+    /// The total time for which the writers have waited, and below, the readers.
     send_wait_ns: AtomicU64,
     read_wait_ns: AtomicU64,
     state: Mutex<State>,
@@ -121,7 +121,7 @@ impl Meter {
         }
     }
 
-    /// What tells the records that were written before anybody read. They are counted, and not timed.
+    /// The run id in the records of the backlog, which are counted but not timed.
     pub(super) fn run_of_backlog(&self) -> u32 {
         self.run + 1
     }
@@ -131,8 +131,8 @@ impl Meter {
         u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Whether the record with that number is timed. Not each n-th: partitions are written to in turn, and some
-    /// of them would never be.
+    /// Whether the record with this number is timed. The sample is hashed, because partitions are
+    /// written in turn, and every n-th record would miss some of them.
     pub(super) fn times(&self, number: u64) -> bool {
         (number.wrapping_mul(SCATTER) >> 32).is_multiple_of(self.every)
     }
@@ -165,12 +165,12 @@ impl Meter {
         self.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A writer waited so long: for a record to be due, or for capacity to send it.
+    /// Adds the time that a writer waited for a record to be due, or for capacity to send it.
     pub(super) fn waited_to_send(&self, ns: u64) {
         self.send_wait_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// A reader waited so long for something to read.
+    /// Adds the time that a reader waited for records.
     pub(super) fn waited_to_read(&self, ns: u64) {
         self.read_wait_ns.fetch_add(ns, Ordering::Relaxed);
     }
@@ -184,7 +184,7 @@ impl Meter {
         }
     }
 
-    /// The warm-up is over: from now on it counts.
+    /// Ends the warm-up, and starts the measurement.
     pub(super) fn begin_to_count(&self) {
         let now_ns = self.now_ns();
         let mut state = self.state.lock();
@@ -207,8 +207,8 @@ impl Meter {
         moment
     }
 
-    /// What was under way when the last second ended, at `end_ns`, has waited, too. A partition that was
-    /// silent then and has not spoken since was silent until then at least.
+    /// Adds the latencies of the records that were in flight when the last second ended, at
+    /// `end_ns`. It also extends each partition's open gap to that time.
     pub(super) fn count_the_rest(&self, end_ns: u64) {
         let mut state = self.state.lock();
         let counts = state.warm_up.is_some();
@@ -219,7 +219,7 @@ impl Meter {
         }
     }
 
-    /// What came of it.
+    /// The latencies and the per-second figures of the whole run.
     pub(super) fn sums(&self) -> Sums {
         let state = self.state.lock();
         let silence_ns = state.silences.values().map(|silence| silence.most_ns).max();
@@ -236,15 +236,15 @@ impl Meter {
 /// Everything that was timed.
 #[derive(Debug)]
 pub(super) struct Sums {
-    /// From due to acknowledged.
+    /// The latency from a record's due time to its acknowledgement.
     pub(super) acknowledged: Option<Latency>,
-    /// From due to read.
+    /// The latency from a record's due time to its read.
     pub(super) arrived: Option<Latency>,
-    /// The longest silence of a partition.
+    /// The longest gap between two acknowledgements of one partition.
     pub(super) silence_ms: Option<f64>,
-    /// All seconds.
+    /// The figures of every second.
     pub(super) moments: Vec<Moment>,
-    /// How many of them, the first ones, do not count.
+    /// How many of the first `moments` belong to the warm-up.
     pub(super) warm_up: usize,
 }
 

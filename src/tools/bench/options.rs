@@ -11,27 +11,27 @@ use std::time::Duration;
 /// What to measure.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// A topic that is there; without one the run makes its own, and removes it.
+    /// An existing topic to use. Without one the run creates a topic, and deletes it afterwards.
     pub topic: Option<String>,
-    /// Partitions of a topic of its own.
+    /// The partitions of the topic that the run creates.
     pub partitions: i32,
-    /// Replicas of each; by the cluster's default when not given.
+    /// The replication factor of that topic, or `None` for the cluster's default.
     pub replicas: Option<i16>,
-    /// Settings of a topic of its own.
+    /// The configs of that topic.
     pub configs: Vec<(String, String)>,
-    /// Clients that write.
+    /// The number of producers.
     pub producers: u32,
-    /// Groups that each read everything.
+    /// The number of groups, each of which reads every record.
     pub groups: u32,
-    /// Clients of each group.
+    /// The number of consumers in each group.
     pub consumers: u32,
     /// Bytes of a record's value.
     pub value_bytes: usize,
-    /// Records a second; as fast as the brokers take them otherwise.
+    /// The records per second, or `None` to write as fast as the brokers accept them.
     pub rate: Option<u64>,
-    /// How long nothing counts yet.
+    /// How long the load runs before the measurement begins.
     pub warm_up: Duration,
-    /// How long it is measured then.
+    /// How long the measurement lasts.
     pub time: Duration,
     /// Bytes that are written before anybody reads. The run then ends when they are read.
     pub backlog_bytes: u64,
@@ -43,12 +43,12 @@ pub struct Options {
     pub consumer: ConsumerOptions,
     /// Processes of brokers on this machine whose CPU time and memory are looked at.
     pub watched: Vec<u32>,
-    /// How all this was asked for, to stand beside the results.
+    /// The command line, which is shown with the results.
     pub command: String,
 }
 
 impl Options {
-    /// Bytes of a record as it is sent: no fewer than it has to say.
+    /// The size of a value as it is sent, which is at least the size of its head.
     pub(crate) fn record_bytes(&self) -> u64 {
         self.value_bytes.max(payload::HEAD_BYTES) as u64
     }

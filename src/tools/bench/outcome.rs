@@ -1,4 +1,4 @@
-//! What came of a run, for programs and for people.
+//! The results of a run, as JSON and as a text summary.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -7,20 +7,20 @@ use std::fmt::Write as _;
 /// How long something took, in ms.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Latency {
-    /// How many were timed.
+    /// The number of timed records.
     pub count: u64,
-    /// Half were no slower.
+    /// The median.
     pub p50_ms: f64,
-    /// 99 of 100 were no slower.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// 999 of 1,000 were no slower.
+    /// The 99.9th percentile.
     pub p999_ms: f64,
-    /// The slowest.
+    /// The maximum.
     pub worst_ms: f64,
 }
 
 impl Latency {
-    /// Of times in µs; nothing if there are none.
+    /// Summarizes a histogram of microseconds. Returns `None` if it is empty.
     pub(super) fn of(times: &Histogram<u64>) -> Option<Self> {
         let at = |share| times.value_at_quantile(share) as f64 / 1e3;
         (!times.is_empty()).then(|| Self {
@@ -33,7 +33,7 @@ impl Latency {
     }
 }
 
-/// Records and bytes, one way.
+/// The throughput of writes or of reads.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Flow {
     /// Records.
@@ -58,12 +58,12 @@ impl Flow {
     }
 }
 
-/// What a writer waits for.
+/// The word for a completed write in the output, which depends on `acks`.
 pub(super) fn step(acks: i16) -> &'static str {
     if acks == 0 { "sent" } else { "acknowledged" }
 }
 
-/// What a broker's process took.
+/// The resources that a broker's process used.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Broker {
     /// Its process id.
@@ -74,37 +74,37 @@ pub struct Broker {
     pub resident_mb_max: f64,
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Outcome {
-    /// Who measured, and what was asked for: the version, and the words of the command.
+    /// The version and the command line of the run.
     pub command: String,
-    /// Who had to have a record, as on the wire: 0 nobody, 1 the leader, -1 every in-sync replica.
+    /// The `acks` of the writes: 0 for none, 1 for the leader, -1 for every in-sync replica.
     pub acks: i16,
-    /// How long it was measured.
+    /// The duration of the measurement.
     pub seconds: f64,
-    /// Whether it was to be measured for longer, and somebody ended it.
+    /// Whether the user ended the measurement early.
     pub interrupted: bool,
     /// Whether every group read the backlog within that time; nothing without a backlog.
     pub caught_up: Option<bool>,
-    /// What was acknowledged meanwhile.
+    /// The records that were acknowledged during the measurement.
     pub written: Flow,
-    /// What was read meanwhile, by all groups together.
+    /// The records that all groups together read during the measurement.
     pub read: Flow,
-    /// From the moment at which a record was due to its acknowledgement, or until it was given up; without
-    /// acknowledgements, until it was sent. Also of what was under way at the end.
+    /// The latency from a record's due time until it was acknowledged or timed out, or with
+    /// `acks=0` until it was sent. It includes the records that were in flight at the end.
     pub acknowledged: Option<Latency>,
-    /// From the same moment until it was read.
+    /// The latency from a record's due time until it was read.
     pub arrived: Option<Latency>,
     /// The longest time without an acknowledgement from a partition. At a fixed rate only: else there may
     /// have been nothing to acknowledge.
     pub silence_ms_max: Option<f64>,
     /// Records that were given up, in the whole run.
     pub failed: u64,
-    /// Why the first of them was.
+    /// The error of the first failed record.
     pub first_error: Option<String>,
-    /// Records that were acknowledged and that a group did not read, in the whole run. Beside some that failed
-    /// there may be more: who knows whether those were stored?
+    /// Records that were acknowledged and that a group did not read, in the whole run. It may be
+    /// too low if some writes failed, because those may have been stored and read.
     pub missing: u64,
     /// Records that a group read again at another offset, in the whole run. Only a writer that waits for every
     /// in-sync replica is idempotent, and must have none.
@@ -117,7 +117,7 @@ pub struct Outcome {
     pub brokers: Vec<Broker>,
     /// CPU time of all of those for each billion bytes that were written.
     pub broker_cpu_seconds_per_gb_written: Option<f64>,
-    /// The same for each billion bytes that were read.
+    /// The CPU time of the watched brokers for each billion bytes that were read.
     pub broker_cpu_seconds_per_gb_read: Option<f64>,
     /// Why the numbers may say more about the client or the machine than about the brokers.
     pub doubts: Vec<String>,

@@ -3,13 +3,13 @@
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use purlin_base::env::rng::Seeded;
 
-/// Bytes before the filling: the run, the writer, the moment, the number.
+/// The size of the encoded `Head`, which precedes the filling.
 pub(super) const HEAD_BYTES: usize = 24;
 
-/// What a record says of itself.
+/// The start of a value, which identifies and times its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Which run it is of: a topic may hold records of others.
+    /// The id of its run, because a topic may hold records of other runs.
     pub(super) run: u32,
     /// Who wrote it, by its number among the writers.
     pub(super) writer: u32,
@@ -19,8 +19,8 @@ pub(super) struct Head {
     pub(super) number: u64,
 }
 
-/// Makes values of one size. Half of each is random and half is not, and values that are near each other
-/// have nothing in common: codecs have as much to do as with ordinary data, also over a whole batch.
+/// Makes values of one size. Half of each is random, and nearby values share no random bytes, so
+/// that a batch compresses about as well as ordinary data.
 #[derive(Debug)]
 pub(super) struct Filling {
     value_bytes: usize,
@@ -28,11 +28,11 @@ pub(super) struct Filling {
     bytes: Vec<u8>,
 }
 
-/// More than a batch has.
+/// The filling repeats after this many bytes, which is more than a batch holds.
 const PERIOD_BYTES: usize = 4 * 1024 * 1024;
-/// Between the first values of two writers; odd, so that many of them do not meet.
+/// The distance between two writers' starts in the filling. It is odd, so that they differ.
 const WRITER_STEP_BYTES: u64 = 1_000_003;
-/// Random bytes, then as many that are not.
+/// The filling consists of pieces of this size, each half random and half constant.
 const PIECE_BYTES: usize = 16;
 
 impl Filling {
@@ -46,13 +46,13 @@ impl Filling {
         Self { value_bytes, bytes }
     }
 
-    /// A value for a record. Each writer is elsewhere in the period.
+    /// Builds the value for a record. Each writer starts at another position in the filling.
     pub(super) fn value(&self, head: Head) -> Bytes {
         let filling_bytes = self.value_bytes - HEAD_BYTES;
         let position = head.number.wrapping_mul(filling_bytes as u64);
         let from =
             position.wrapping_add(u64::from(head.writer) * WRITER_STEP_BYTES) % PERIOD_BYTES as u64;
-        // Less than the period, which fits.
+        // The position is less than the period, so it fits a `usize`.
         let from = usize::try_from(from).unwrap_or(0);
         let mut value = BytesMut::with_capacity(self.value_bytes);
         value.put_u32(head.run);
@@ -64,7 +64,7 @@ impl Filling {
     }
 }
 
-/// Reads what a record says of itself; nothing if it is too short to be of any run.
+/// Parses the head of a value. Returns `None` if the value is too short.
 pub(super) fn head(value: &[u8]) -> Option<Head> {
     let mut rest = value.get(..HEAD_BYTES)?;
     Some(Head {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 /// How long groups may stand still at the end before the rest counts as missing.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// Between two looks at how far they are.
+/// How often the groups' progress is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What all members of a group have read of the run.
@@ -30,7 +30,7 @@ pub(super) struct Found {
     pub(super) missing: u64,
     /// Records that were read again, at another offset.
     pub(super) repeated: u64,
-    /// Why the first reader gave up that did.
+    /// The error of the first reader that failed.
     pub(super) error: Option<ClientError>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// Starts them; they begin at `start`, which is looked up before this returns.
+    /// Starts the readers at `start`, whose offsets are looked up before this returns.
     pub(super) async fn start(
         cluster: &Target,
         options: &Options,
@@ -61,7 +61,7 @@ impl Readers {
                 let step = usize::try_from(options.consumers).unwrap_or(usize::MAX);
                 let share: Vec<i32> = all.skip(member as usize).step_by(step).collect();
                 if share.is_empty() {
-                    // No partitions would mean all of them.
+                    // Assigning an empty list would assign every partition.
                     continue;
                 }
                 let mut consumer = Consumer::new(cluster, options.consumer.clone());
@@ -79,17 +79,17 @@ impl Readers {
         self.tasks.len()
     }
 
-    /// Whether every group has read a backlog of so many records, whatever came behind it.
+    /// Whether every group has read the `records` records of the backlog.
     pub(super) fn have_caught_up(&self, meter: &Meter, records: u64) -> bool {
         self.groups.iter().all(|group| group.0.lock().records_of(meter.run_of_backlog()) >= records)
     }
 
-    /// Whether every group has read so many records, of the backlog and after it.
+    /// Whether every group has read `records` records, including those of the backlog.
     fn have_read(&self, records: u64) -> bool {
         self.groups.iter().all(|group| group.0.lock().records >= records)
     }
 
-    /// Waits until every group has read so many records or comes no further, and ends them.
+    /// Waits until every group has read `records` records or has stalled, and stops the readers.
     pub(super) async fn finish(self, records: u64) -> Found {
         let sum = || self.groups.iter().map(|group| group.0.lock().records).sum::<u64>();
         let mut before = sum();
@@ -124,7 +124,7 @@ async fn read_on(
     mut over: Shutdown,
 ) -> Result<(), ClientError> {
     loop {
-        // To unpack what is there is this client's own work, and so is to copy what comes.
+        // Decoding and copying responses is the client's own work, and does not count as waiting.
         let begun = (!consumer.has_ready()).then(|| (meter.now_ns(), consumer.taking_in_ns()));
         let batch = tokio::select! {
             batch = consumer.next() => batch?,

@@ -1,7 +1,7 @@
-//! Which records of a run have come, each by its number: a count alone would take one that came twice for one
-//! that is lost.
+//! Tracks which records were read, by their numbers. With a count alone, a duplicate would hide a
+//! lost record.
 //!
-//! Invariant: what came without a gap costs no memory; the rest costs a bit for each record.
+//! Invariant: records before the first gap cost no memory, and later ones a bit each.
 
 use super::payload::Head;
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ const WORD_BITS: u64 = u64::BITS as u64;
 const BLOCK_WORDS: usize = 64;
 const BLOCK_BITS: u64 = BLOCK_WORDS as u64 * WORD_BITS;
 
-/// Whether each of some numbers in a row has come.
+/// A bitmap of consecutive record numbers.
 #[derive(Debug)]
 struct Block {
     words: [u64; BLOCK_WORDS],
     count: u64,
 }
 
-/// The numbers of one writer.
+/// The record numbers of one writer that were read.
 #[derive(Debug, Default)]
 struct Numbers {
     /// Blocks before this one are full, and not kept.
@@ -26,7 +26,7 @@ struct Numbers {
 }
 
 impl Numbers {
-    /// How many have come.
+    /// How many distinct numbers were read.
     fn count(&self) -> u64 {
         self.full_until * BLOCK_BITS + self.blocks.values().map(|block| block.count).sum::<u64>()
     }
@@ -40,7 +40,7 @@ impl Numbers {
         }
         let empty = || Box::new(Block { words: [0; BLOCK_WORDS], count: 0 });
         let block = self.blocks.entry(index).or_insert_with(empty);
-        // Less than a block has.
+        // The index is less than `BLOCK_WORDS`, so it fits a `usize`.
         let word = &mut block.words[usize::try_from(bit / WORD_BITS).unwrap_or(0)];
         let mask = 1 << (bit % WORD_BITS);
         if *word & mask != 0 {
@@ -60,14 +60,14 @@ impl Numbers {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     writers: BTreeMap<(u32, u32), Numbers>,
-    /// How many there are, each counted once.
+    /// The number of distinct records.
     pub(super) records: u64,
-    /// How often one came again.
+    /// The number of duplicates.
     pub(super) repeated: u64,
 }
 
 impl Seen {
-    /// How many of them carry this mark of a run.
+    /// The number of distinct records with this run id.
     pub(super) fn records_of(&self, run: u32) -> u64 {
         self.writers.range((run, 0)..=(run, u32::MAX)).map(|(_, numbers)| numbers.count()).sum()
     }

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle as Task;
 
-/// Records whose time `purlin bench` is yet to take, before its writers wait.
+/// How many records may queue for the task that times them, before their writer blocks.
 const BENCH_HANDOVERS_MAX: usize = 65_536;
 
 /// When the records of one writer are due.
@@ -35,10 +35,10 @@ struct Pace {
 pub(super) struct Writers {
     producers: Vec<Arc<Producer>>,
     threads: Vec<JoinHandle<()>>,
-    /// Those that take the times, each until the last response.
+    /// The tasks that time deliveries, each until its writer's last response.
     timers: Vec<Task<Option<()>>>,
     trigger: Arc<Trigger>,
-    /// Why a record was not taken at all.
+    /// The first error with which a producer refused to queue a record.
     refusal: Arc<OnceLock<ClientError>>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Writers {
 pub(super) struct Plan {
     /// Records a second, all writers together.
     pub(super) rate: Option<u64>,
-    /// Records of all writers together; without end otherwise.
+    /// The total number of records to write, or `None` for no limit.
     pub(super) records_max: Option<u64>,
 }
 
@@ -72,12 +72,12 @@ impl Writers {
         }
         let mut threads = Vec::new();
         let mut timers = Vec::new();
-        // Nothing is due before everybody is there.
+        // No record is due before all producers are connected.
         let first_ns = meter.now_ns();
         for (index, producer) in (0_u32..).zip(&producers) {
             let pace = plan.rate.map(|rate| {
                 let step_ns = 1e9 * count as f64 / rate.max(1) as f64;
-                // Not all in the same moment.
+                // The writers are staggered, so that they do not all send at once.
                 Pace {
                     first_ns: first_ns + (step_ns * f64::from(index) / count as f64) as u64,
                     step_ns,
@@ -103,7 +103,7 @@ impl Writers {
         Ok(Self { producers, threads, timers, trigger, refusal })
     }
 
-    /// Why a record was not taken at all, if that was so.
+    /// The first error with which a producer refused to queue a record, if any.
     pub(super) fn refusal(&self) -> Option<ClientError> {
         self.refusal.get().cloned()
     }
@@ -124,8 +124,8 @@ impl Writers {
         finishing.await
     }
 
-    /// Waits until each has written what it was to write, and all of it is acknowledged or given up. A record
-    /// that was not taken at all counts as given up.
+    /// Waits until each writer has sent its records, and all are acknowledged or have failed. A
+    /// refusal to queue a record counts as one failure.
     pub(super) async fn finish(self) -> Totals {
         let threads = self.threads;
         let join = move || threads.into_iter().for_each(|thread| drop(thread.join()));
@@ -134,7 +134,7 @@ impl Writers {
             producer.flush().await;
         }
         for timer in self.timers {
-            // One that failed has taken fewer times.
+            // A task that failed has only timed fewer records.
             let _ = timer.await;
         }
         let mut totals = sum(&self.producers);
@@ -145,7 +145,7 @@ impl Writers {
         totals
     }
 
-    /// Stops them. What they have sent is still waited for.
+    /// Stops the writers, and waits for the records in flight.
     pub(super) async fn stop(self) -> Totals {
         self.trigger.begin();
         self.finish().await
@@ -202,7 +202,8 @@ impl Writer {
             let head = Head { run: self.meter.run, writer: self.index, due_ns, number };
             let record = ProducerRecord::new(self.topic.clone(), self.filling.value(head));
             let mut sending = pin!(self.producer.send(record));
-            // Seldom anything to wait for, and entering the runtime costs more than the record does.
+            // The send is polled once first: it seldom waits, and `block_on` costs more than it
+            // does.
             let sent = sending.as_mut().now_or_never().unwrap_or_else(|| {
                 let since_ns = self.meter.now_ns();
                 let sent = self.runtime.block_on(sending);
@@ -212,7 +213,7 @@ impl Writer {
             let delivery = match sent {
                 Ok(delivery) => delivery,
                 Err(error) => {
-                    // The first one counts.
+                    // Only the first refusal is kept.
                     let _ = self.refusal.set(error);
                     return;
                 }
@@ -225,7 +226,7 @@ impl Writer {
     }
 }
 
-/// Takes the time of deliveries, in whatever order they come.
+/// Times deliveries, in the order in which they complete.
 async fn time(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter: Arc<Meter>) {
     let mut open = FuturesUnordered::new();
     let mut is_over = false;
@@ -241,7 +242,7 @@ async fn time(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter: Arc<Meter>
                 match result {
                     Ok(stored) => meter.acknowledged(stored.partition, due_ns),
                     Err(ClientError::DeliveryTimeout { .. }) => meter.gave_up(due_ns),
-                    // A refusal at once is no fast answer. It is counted as failed.
+                    // A quick error must not count as a low latency. It is counted as failed.
                     Err(_) => {}
                 }
             }
