@@ -1,12 +1,13 @@
-//! The time and memory that payloads may cost.
+//! Limits the time and memory that validating and decoding payloads may use.
 
 use super::Error;
 use std::cell::Cell;
 
-/// Steps between two looks at the time. A step reads one value, or one byte for a pattern.
+/// Steps of work between two checks of the deadline. A step reads one value, or one byte for a
+/// pattern.
 const STEPS_PER_CHECK: usize = 16 * 1024;
 
-/// The time is for all payloads together, and the memory for each.
+/// A deadline that all payloads share, and a memory limit that applies to each payload alone.
 pub struct WorkBudget<'a> {
     bytes_max: usize,
     is_late: &'a dyn Fn() -> bool,
@@ -14,7 +15,7 @@ pub struct WorkBudget<'a> {
     exceeded: Cell<Option<Exceeded>>,
 }
 
-/// What ran out.
+/// The limit of a budget that was exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exceeded {
     Time,
@@ -44,6 +45,7 @@ impl<'a> WorkBudget<'a> {
         self.exceeded().is_none()
     }
 
+    /// Whether one payload may use this much memory.
     pub(super) fn covers(&self, bytes: usize) -> bool {
         bytes <= self.bytes_max
     }

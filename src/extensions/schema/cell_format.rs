@@ -12,7 +12,8 @@ const DATE_FORMATS: [&str; 11] = [
 ];
 const TIME_FORMATS: [&str; 5] = ["", " %H:%M", " %H:%M:%S%.f", " %I:%M %p", " %I:%M:%S %p"];
 
-/// Where the user writes options. Advice spells them accordingly.
+/// Whether the user gives options as flags or in a pipeline file. Messages spell options in the
+/// same way.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Syntax {
     #[default]
@@ -21,7 +22,7 @@ pub enum Syntax {
 }
 
 impl Syntax {
-    /// `name` is that of the setting, such as `decimal_mark`.
+    /// Spells an option's name for a message. `name` is the setting's name, such as `decimal_mark`.
     pub fn name(self, name: &str) -> String {
         match (self, name) {
             (Self::Flags, "delimiter") => "--csv-delimiter".to_owned(),
@@ -30,7 +31,7 @@ impl Syntax {
         }
     }
 
-    /// An option with a value that needs no quotes.
+    /// Spells an option with a value that needs no quotes.
     pub fn bare(self, name: &str, value: impl Display) -> String {
         match self {
             Self::Flags => format!("{} {value}", self.name(name)),
@@ -53,7 +54,7 @@ impl Syntax {
         }
     }
 
-    /// Two options that are needed together.
+    /// Joins two options that the user must give together.
     pub fn both(self, one: &str, other: &str) -> String {
         if self == Self::Flags { format!("{one} {other}") } else { format!("{one} and {other}") }
     }
@@ -86,7 +87,8 @@ impl DecimalMark {
         if self == Self::Point { "." } else { "," }
     }
 
-    /// The number in plain digits with a point, if text is one with this mark.
+    /// Rewrites a number that uses this mark as plain digits with a point. `None` if `text` is no
+    /// such number.
     pub fn number(self, text: &str) -> Option<String> {
         let is_digits =
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -136,15 +138,15 @@ pub fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
     )
 }
 
-/// What the user has said about the cells of a table.
+/// The user's options for reading the cells of a table.
 #[derive(Debug, Clone, Default)]
 pub struct CellFormat {
     pub nulls: Vec<String>,
     /// Without a mark, numbers have a point, and no separators.
     pub decimal_mark: Option<DecimalMark>,
-    /// Tried in order, before ISO 8601.
+    /// The `strptime` formats that are tried, in order, before ISO 8601.
     pub time_formats: Vec<String>,
-    /// Of times without an offset.
+    /// The zone of times that have no offset.
     pub time_zone: Option<TimeZone>,
     pub syntax: Syntax,
 }
@@ -164,7 +166,8 @@ impl CellFormat {
         Self { nulls: self.nulls.clone(), syntax: self.syntax, ..Self::default() }
     }
 
-    /// A cell of unknown type in plain digits or ISO 8601, if it is a number or a time in this format.
+    /// Rewrites a cell of unknown type as plain digits or ISO 8601, if it is a number or a time in
+    /// this format.
     pub fn plain(&self, text: &str) -> Option<String> {
         // Without a fraction, these are more likely IP addresses and telephone numbers.
         let is_address =
@@ -188,7 +191,7 @@ impl CellFormat {
         }
     }
 
-    /// The time that text is in one of the user's formats.
+    /// Parses `text` with the first of the user's time formats that fits.
     pub(super) fn moment(&self, text: &str) -> Option<Moment> {
         self.time_formats.iter().find_map(|format| Moment::read(format, text))
     }
@@ -200,7 +203,7 @@ impl CellFormat {
             && readings.next().is_some_and(|first| readings.any(|reading| reading != first))
     }
 
-    /// The options with which text is a time. Empty if no usual format fits.
+    /// Suggests the options that would read `text` as a time. Empty if no usual format fits.
     pub(super) fn advise_on_time(&self, text: &str) -> String {
         let formats =
             DATE_FORMATS.iter().flat_map(|date| TIME_FORMATS.map(|time| [date, time].concat()));
@@ -216,7 +219,8 @@ impl CellFormat {
         formats.chain(others).chain(seconds).filter_map(advise).collect()
     }
 
-    /// The options with which text is a number that `fits`. Empty if there are none.
+    /// Suggests the options that would read `text` as a number that `fits` accepts. Empty if there
+    /// are none.
     pub(super) fn advise_on_number(&self, text: &str, fits: fn(&str) -> bool) -> String {
         let advise = |mark: DecimalMark| {
             let meaning = mark
@@ -255,7 +259,8 @@ impl Moment {
         moment.date.map_or(moment.time.is_some(), |date| date.year() >= 1000).then_some(moment)
     }
 
-    /// Also as databases write it: `2026-03-01 12:00:00+00`, or `2026-03-01 12:00:00 UTC`.
+    /// Parses ISO 8601, also as databases write it: `2026-03-01 12:00:00+00`, or `2026-03-01
+    /// 12:00:00 UTC`.
     pub(super) fn iso(text: &str) -> Option<Self> {
         let (text, utc) =
             text.strip_suffix(" UTC").map_or((text, None), |local| (local, Some(Offset::UTC)));
@@ -289,7 +294,7 @@ impl Moment {
         Self { time: Some(self.time.unwrap_or_default()), ..self }
     }
 
-    /// In RFC 3339.
+    /// Formats the parts that are present as in RFC 3339.
     pub(super) fn to_iso(self) -> Option<String> {
         let (Some(date), Some(time)) = (self.date, self.time) else {
             return self

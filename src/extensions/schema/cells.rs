@@ -1,6 +1,6 @@
 //! Gives the cells of a table, which are all text, the types of a schema's fields.
 //!
-//! A refusal names the option with which the cell can be read.
+//! Where an option would make a refused cell readable, the error names that option.
 
 use super::cell_format::{CellFormat, DecimalMark, Moment};
 use super::document::{self, Node, Value};
@@ -8,7 +8,7 @@ use super::error::{Error, Mismatch, quoted};
 use super::value::parse_integer;
 use std::cell::OnceCell;
 
-/// What exports write for null.
+/// Common spellings of null in exported tables. They only serve to suggest a null marker.
 const NULLS: [&str; 12] =
     ["NA", "N/A", "n/a", "#N/A", "<NA>", "NULL", "null", "None", "\\N", "nan", "NaT", "-"];
 
@@ -23,23 +23,24 @@ pub fn parse_boolean(text: &str) -> Option<bool> {
     is_among(&TRUE).then_some(true).or_else(|| is_among(&FALSE).then_some(false))
 }
 
-/// What a field takes.
+/// Describes the schema's field that a column maps to.
 #[derive(Clone, Copy)]
 pub(super) struct Column {
     pub(super) kind: Kind,
     pub(super) empty: Empty,
-    /// False where the schema takes any name.
+    /// Whether the schema lists the field by name. False if it only allows additional properties.
     pub(super) is_named: bool,
 }
 
-/// Of a field with several types, the first in this order applies.
+/// The type that a cell is converted to. If a field has several types, the first in this order
+/// applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Text,
     /// Text that should be a date or a time.
     TimeText,
     Date,
-    /// Any JSON but a string; or else text.
+    /// A cell that is parsed as JSON other than a string, and stays text if that fails.
     Json,
     /// An object with named fields.
     Record,
@@ -62,17 +63,17 @@ pub(super) enum Empty {
 
 /// The fields of a schema.
 pub(super) trait Fields {
-    /// Describes the field with a name, or the whole value.
+    /// Describes the field `name`, or the whole value for `None`.
     fn column(&self, name: Option<&str>) -> Option<Column>;
 
     fn names(&self) -> Vec<String>;
 }
 
-/// Types one row or cell.
+/// Converts one row or cell from text to the schema's types.
 pub(super) struct Typing<'a> {
     fields: &'a dyn Fields,
     format: &'a CellFormat,
-    /// The first cell that is valid, but may be misread.
+    /// The warning about the first cell that is valid, but may be misread.
     warning: Option<Mismatch>,
     /// The first column that no field takes.
     unknown: Option<String>,
@@ -138,7 +139,7 @@ impl<'a> Typing<'a> {
         self.warning.map(|warning| Error::from(warning).to_string())
     }
 
-    /// Adds the cure to an encoder's error about an unknown column.
+    /// Adds a remedy to an encoder's error about an unknown column.
     pub(super) fn explain(&self, error: Error) -> Error {
         match (error, &self.unknown) {
             (Error::Payload(cause), Some(name)) if cause.contains(name) => Error::Payload(format!(
@@ -150,7 +151,8 @@ impl<'a> Typing<'a> {
         }
     }
 
-    /// A cell that does not have the field's form stays text, for the encoder to validate.
+    /// Converts a cell to the column's type. `None` omits the field. A cell that is neither
+    /// converted nor refused stays text, for the encoder to validate.
     fn typed(&mut self, column: Column, cell: Node) -> Result<Option<Node>, Mismatch> {
         let Column { kind, empty, .. } = column;
         let Some(text) = cell.as_str() else {
@@ -196,7 +198,8 @@ impl<'a> Typing<'a> {
         Ok(Value::Bool(truth.ok_or_else(|| self.refusal("a boolean", text, String::new()))?).into())
     }
 
-    /// Spreadsheets round long numbers to 1.23457E+15, and some write a thousand as 1.000.
+    /// Parses a whole number. Forms such as 1.23457E+15 and 1.000 are not guessed at, because
+    /// spreadsheets round long numbers to the first, and some write a thousand as the second.
     fn integer(&self, text: &str) -> Result<Node, Mismatch> {
         fn whole(plain: &str) -> Option<i128> {
             let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
@@ -230,7 +233,7 @@ impl<'a> Typing<'a> {
         };
         match (plain, text) {
             (Some(plain), _) => Ok(json(&plain)),
-            // As data frames write them.
+            // Data frames spell infinity like this.
             (_, "inf" | "Inf") => Ok("Infinity".into()),
             (_, "-inf" | "-Inf") => Ok("-Infinity".into()),
             (_, "NaN") if kind == Kind::Float => Ok(text.into()),
@@ -254,7 +257,8 @@ impl<'a> Typing<'a> {
         }
         let moment = match (self.format.moment(text), kind) {
             (Some(moment), _) => moment,
-            // Only these lengths are times since 1970. Others may be a spreadsheet's days, or 20260301.
+            // Only integers of 13, 16 or 19 digits count as times since 1970. Others may be a
+            // spreadsheet's day numbers, or dates such as 20260301.
             _ if kind != Kind::Date
                 && [13, 16, 19].contains(&text.len())
                 && text.parse::<i64>().is_ok() =>
@@ -297,7 +301,7 @@ impl<'a> Typing<'a> {
     }
 }
 
-/// The value, if text is JSON other than a string.
+/// Parses `text` if it is a JSON number, array or object. Any other text becomes a string.
 fn json(text: &str) -> Node {
     let may_be_json =
         text.starts_with(|first: char| first.is_ascii_digit() || "-[{".contains(first));
@@ -312,7 +316,7 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other))
 }
 
-/// The only field with the same name as a column.
+/// Finds the field whose name matches `column` apart from case and separators, if exactly one does.
 fn similar<'a>(column: &str, fields: &'a [String]) -> Option<&'a String> {
     let mut found = fields.iter().filter(|field| is_same_name(column, field));
     found.next().filter(|_| found.next().is_none())

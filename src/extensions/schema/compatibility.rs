@@ -5,29 +5,29 @@ use crate::limits::{MESSAGES_MAX, QUOTED_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Steps of comparing two schemas in one direction.
+/// The most steps that comparing two schemas in one direction may take.
 const COMPARE_STEPS_MAX: usize = 2_000_000;
-/// Depth of that comparison.
+/// The deepest recursion when two schemas are compared.
 const COMPARE_DEPTH_MAX: usize = 200;
 
 /// Which schemas may follow the versions of a subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
-    /// Any.
+    /// Any schema is allowed.
     None,
-    /// Those that read data of the latest version.
+    /// A new schema must read data of the latest version.
     #[default]
     Backward,
-    /// Those that read data of every version.
+    /// A new schema must read data of every version.
     BackwardTransitive,
-    /// Those whose data the latest version reads.
+    /// The latest version must read data of a new schema.
     Forward,
-    /// Those whose data every version reads.
+    /// Every version must read data of a new schema.
     ForwardTransitive,
-    /// Both directions, with the latest version.
+    /// A new schema must be backward and forward compatible with the latest version.
     Full,
-    /// Both directions, with every version.
+    /// A new schema must be backward and forward compatible with every version.
     FullTransitive,
 }
 
@@ -87,7 +87,8 @@ impl fmt::Display for Level {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Policy {
-    /// An open object may already hold any value under a new property's name.
+    /// Adding a restricted property to an open object is incompatible, because old data may hold
+    /// any value under that name.
     #[default]
     Strict,
     /// Optional properties may be added to open objects.
@@ -112,9 +113,9 @@ impl Policy {
 /// Which of two schemas reads the other's data.
 #[derive(Clone, Copy)]
 pub(super) enum Direction {
-    /// The new one.
+    /// The new schema reads the old one's data.
     Backward,
-    /// The old one.
+    /// The old schema reads the new one's data.
     Forward,
 }
 
@@ -130,9 +131,9 @@ impl Direction {
 
 /// The state of one comparison: where it is, what it found, and how much work it may still do.
 pub(super) struct Findings {
-    /// "the new schema" or "the old schema", for messages.
+    /// What messages call the reader: "the new schema" or "the old schema".
     pub(super) reader: &'static str,
-    /// The other one.
+    /// What messages call the writer.
     pub(super) writer: &'static str,
     direction: Direction,
     path: Vec<String>,
@@ -144,7 +145,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// The start of a comparison.
+    /// Starts a comparison.
     pub(super) fn new(direction: Direction) -> Findings {
         let (reader, writer) = direction.reader_and_writer("the new schema", "the old schema");
         let path = Vec::new();
@@ -187,7 +188,7 @@ impl Findings {
         self.path.push(shortened(name, QUOTED_CHARS_MAX));
     }
 
-    /// Shortens the path again.
+    /// Removes the last name from the path in messages.
     pub(super) fn leave(&mut self) {
         self.path.pop();
     }
@@ -220,7 +221,7 @@ impl Findings {
         self.alterations
     }
 
-    /// A point to [`Findings::retract`] to, if an alternative turns out to be compatible.
+    /// Returns a point to [`Findings::retract`] to, if an alternative turns out to be compatible.
     pub(super) fn mark(&self) -> usize {
         self.messages.len()
     }

@@ -10,7 +10,7 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    /// From two's complement. `None` if it has too many digits.
+    /// Reads the unscaled value from big-endian two's complement. `None` if it has too many digits.
     pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Decimal> {
         let unscaled = BigInt::from_signed_bytes_be(bytes);
         let bounded =
@@ -18,7 +18,7 @@ impl Decimal {
         bounded.then_some(Decimal { unscaled, scale })
     }
 
-    /// From digits with an optional sign, point and exponent.
+    /// Parses digits with an optional sign, point and exponent.
     pub(super) fn parse(text: &str) -> Option<Decimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

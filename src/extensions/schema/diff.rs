@@ -1,4 +1,4 @@
-//! Schemas for people: indented, and compared line by line.
+//! Indents schemas for display, and compares them line by line.
 
 use super::document;
 use super::source::{Format, Source};
@@ -6,8 +6,8 @@ use serde::Serialize;
 use similar::{Algorithm, ChangeTag};
 use std::fmt::Write;
 
-/// Lines of both schemas, from the first change to the last, among which a diff looks for common ones.
-/// A larger region is shown as replaced.
+/// The most lines that a diff aligns, counted in both schemas from the first change to the last. A
+/// larger region is shown as replaced.
 pub(crate) const DIFF_LINES_MAX: usize = 20_000;
 
 /// Which of two schemas has a line.
@@ -27,7 +27,7 @@ pub enum Change {
 pub struct DiffLine {
     /// Which schema has it.
     pub change: Change,
-    /// The line, without its end.
+    /// The line, without its line break.
     pub(crate) text: String,
 }
 
@@ -70,9 +70,9 @@ fn lines(source: &Source) -> Vec<String> {
     pretty(source.format, &source.text).lines().map(str::to_owned).chain(references).collect()
 }
 
-/// What turns `old` into `new`, line by line.
+/// The edits that turn `old` into `new`, one for each line.
 fn edits(old: &[String], new: &[String]) -> Vec<Change> {
-    // A deadline would make the result depend on the machine's load.
+    // The limit is a size, because a deadline would make the result depend on the machine's load.
     if old.len() + new.len() > DIFF_LINES_MAX {
         return [vec![Change::Removed; old.len()], vec![Change::Added; new.len()]].concat();
     }

@@ -23,11 +23,11 @@ pub(super) struct Node {
 pub(super) enum Value {
     Null,
     Bool(bool),
-    /// As it was written.
+    /// A number, with its text as it was written.
     Number(String),
     String(String),
     Array(Vec<Node>),
-    /// Keys are distinct.
+    /// An object's members in order. Keys are distinct.
     Object(Vec<(String, Node)>),
 }
 
@@ -217,7 +217,7 @@ impl Node {
         }
     }
 
-    /// The value, or its kind if it is large, for a message.
+    /// Describes the value for an error message. An array or an object is only named by its kind.
     pub(super) fn describe(&self) -> String {
         match &self.value {
             Value::Array(_) => "an array".to_owned(),
@@ -227,7 +227,7 @@ impl Node {
         }
     }
 
-    /// Adds the path of the innermost value that starts at or before `offset`.
+    /// Adds to `mismatch` the path of the innermost value that starts at or before `offset`.
     pub(super) fn locate(&self, offset: usize, mismatch: Mismatch) -> Mismatch {
         let items = self.as_array().unwrap_or_default();
         if let Some((key, value)) = self.members().iter().rfind(|(_, value)| value.at <= offset) {

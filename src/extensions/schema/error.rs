@@ -1,4 +1,4 @@
-//! The module's error, and the parts of its messages.
+//! The crate's error type, and helpers that build its messages.
 
 use super::reference::Reference;
 use crate::limits::QUOTED_CHARS_MAX;
@@ -39,7 +39,7 @@ impl Error {
 #[derive(Debug)]
 pub(super) struct Mismatch {
     cause: String,
-    /// Innermost first.
+    /// The fields and indexes that lead to the mismatch, innermost first.
     path: Vec<String>,
     /// A limit was reached, so no other union branch is tried.
     pub(super) fatal: bool,
@@ -68,7 +68,7 @@ impl Mismatch {
         self
     }
 
-    /// How far within the value the mismatch lies.
+    /// How deeply the mismatch is nested within the value.
     pub(super) fn depth(&self) -> usize {
         self.path.len()
     }
@@ -84,17 +84,17 @@ impl From<Mismatch> for Error {
     }
 }
 
-/// A user's text in quotes, short and safe for a terminal.
+/// Quotes a user's text for a message, shortened and safe for a terminal.
 pub(super) fn quoted(text: &str) -> String {
     format!("\"{}\"", shortened(text, QUOTED_CHARS_MAX))
 }
 
-/// A library's message, which may quote any amount of a user's text.
+/// Shortens a library's message, which may quote any amount of a user's text.
 pub(super) fn cause(error: &dyn std::fmt::Display) -> String {
     shortened(&error.to_string(), 4 * QUOTED_CHARS_MAX)
 }
 
-/// At most `chars_max` characters, with control characters escaped.
+/// Truncates `text` to `chars_max` characters, and escapes control characters.
 pub fn shortened(text: &str, chars_max: usize) -> String {
     let mut short = String::new();
     let mut letters = text.chars();

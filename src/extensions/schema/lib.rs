@@ -119,7 +119,7 @@ impl Schema {
         Source { format: self.format(), text: Arc::clone(text), references }
     }
 
-    /// As [`Self::stored`], but with every Protobuf map as a `map<>` field in its place. Version 0.1.1
+    /// As [`Self::stored`], but with every Protobuf map printed as a `map<>` field. Version 0.1.1
     /// stored this form, in which Java numbers nested messages differently.
     pub fn stored_with_map_fields(&self, normalize: bool) -> Source {
         let mut source = self.stored(normalize);
@@ -131,7 +131,7 @@ impl Schema {
         source
     }
 
-    /// The parts of a valid schema that do not have their apparent effect.
+    /// Warnings about parts of a valid schema that do not have their apparent effect.
     pub fn warnings(&self) -> Vec<String> {
         match &self.0.model {
             Model::Avro(avro) => avro.warnings(),
@@ -169,7 +169,7 @@ impl Schema {
         }
     }
 
-    /// Refuses a Protobuf message that clients would not agree on, if records were written as it.
+    /// Fails if Java and other clients would resolve `path` to different Protobuf messages.
     pub fn check_path(&self, path: &[u32]) -> Result<(), Error> {
         match &self.0.model {
             Model::Protobuf(protobuf) if path.len() > 1 => protobuf.check_path(path),
@@ -192,8 +192,8 @@ impl Schema {
         self.validate_within(body, &WorkBudget::unlimited())
     }
 
-    /// The payload as JSON, which encodes to the same value again. Fails if that would take more than
-    /// about `bytes_max` beside the result.
+    /// Decodes the payload to JSON that encodes to the same value again. Fails if decoding would
+    /// need more than about `bytes_max` of memory, apart from the result.
     pub fn decode_within(&self, body: &Body<'_>, bytes_max: usize) -> Result<Json, Error> {
         let budget = WorkBudget::new(bytes_max, &|| false);
         match &self.0.model {
@@ -211,7 +211,8 @@ impl Schema {
         Ok(self.decode_within(body, usize::MAX)?.text)
     }
 
-    /// The payload for a value, behind the prefix with `id`. `path` selects a Protobuf message; empty is the first.
+    /// Encodes a value, after the wire prefix with the schema's `id`. `path` selects a Protobuf
+    /// message; an empty path selects the first.
     pub fn encode_within(
         &self,
         id: i32,
@@ -308,7 +309,7 @@ impl Schema {
         Ok(shape)
     }
 
-    /// `size` is that of the node's JSON.
+    /// Encodes `node` after the wire prefix. `size` is the length of the node's JSON text.
     fn encode_node(
         &self,
         id: i32,
@@ -365,7 +366,8 @@ pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Polic
     compare(new, old, level, policy, Findings::into_messages)
 }
 
-/// The changes that count as compatible, but by which a reader gets other values than were written.
+/// Describes the changes that count as compatible, but make a reader see other values than were
+/// written.
 pub fn alterations(new: &Schema, old: &Schema, level: Level) -> Vec<String> {
     if new.format() != old.format() {
         return Vec::new();

@@ -18,7 +18,7 @@ pub(crate) const DEPTH_MAX: usize = 100;
 /// Bytes that one payload may decode or encode to.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Further values for each byte of the payload.
+/// The values or encoding steps that each byte of Avro input adds to a fixed base limit.
 pub(crate) const VALUES_PER_BYTE: usize = 64;
 
 /// Digits of an Avro decimal. Converting one takes quadratic time.

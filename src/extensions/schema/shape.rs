@@ -5,7 +5,8 @@ use super::Error;
 /// Deeper values are described as [`Shape::Json`].
 const DEPTH_MAX: usize = 24;
 
-/// Named types are repeated wherever they are used, which can multiply their number.
+/// The most parts that a shape may have. Named types are repeated wherever they are used, which can
+/// multiply their number.
 const PARTS_MAX: usize = 20_000;
 
 /// What the JSON of a decoded value holds. Any value may also be null or absent.
@@ -21,14 +22,15 @@ pub enum Shape {
         scale: usize,
     },
     Date,
-    /// A time is text, or else a number that keeps this many digits of a second.
+    /// A time of day. In this variant and the next two, a value is text, or a number in a unit with
+    /// this many digits of a second.
     Time(u32),
     Timestamp(u32),
     LocalTimestamp(u32),
     String,
-    /// A string, or a number that has no name, as in Protobuf's open enums.
+    /// A string, or the number of a value that has no name, as in Protobuf's open enums.
     Text,
-    /// In base64.
+    /// Bytes, as a string in base64.
     Bytes,
     /// A value without one fixed form: a union, or a recursive or empty type.
     Json,
@@ -78,7 +80,8 @@ impl Shape {
     }
 }
 
-/// Ends the description of a type where it recurs, or exceeds a limit.
+/// Tracks the recursion that builds a shape, and stops it where a type recurs or a limit is
+/// exceeded.
 #[derive(Default)]
 pub(super) struct Descent {
     enclosing: Vec<String>,

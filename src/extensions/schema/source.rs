@@ -96,14 +96,14 @@ pub struct Source {
     pub references: Vec<Reference>,
 }
 
-/// A referenced schema, under the name that its user gave it.
+/// A referenced schema, under the name that the reference gives it.
 pub(super) struct Dependency {
     pub(super) name: String,
     pub(super) text: Arc<str>,
 }
 
 impl Source {
-    /// The GUID of this very text and these references.
+    /// The GUID of exactly this text and these references, without any normalization.
     pub fn guid(&self) -> Guid {
         let mut digest = Md5::new();
         digest.update(self.text.as_bytes());
@@ -115,7 +115,8 @@ impl Source {
         Guid(digest.finalize().into())
     }
 
-    /// The text without comments, spacing and the order of JSON keys. It identifies a schema that does not parse.
+    /// The text without comments, spacing and the order of JSON keys. It identifies a schema that
+    /// does not parse.
     pub fn tokens(&self) -> String {
         let text = document::without_comments(text_without_bom(&self.text));
         if let Ok(mut root) = document::parse(&text) {
@@ -146,7 +147,8 @@ impl Source {
         tokens
     }
 
-    /// All that this schema refers to, each after its own references. A name appears once.
+    /// Collects the schemas that this one refers to, directly or not. Each comes after its own
+    /// references, and a name appears once.
     pub(super) fn dependencies(
         &self,
         lookup: &dyn Fn(&Reference) -> Option<Source>,
@@ -259,7 +261,7 @@ impl Printed {
 pub struct Guid(pub [u8; 16]);
 
 impl Guid {
-    /// Reads the form of a UUID.
+    /// Parses a GUID that is written like a UUID.
     pub fn parse(text: &str) -> Option<Guid> {
         let digits = text.replace('-', "");
         let well_formed = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])

@@ -1,4 +1,4 @@
-//! Text files as people save them, and positions within a text.
+//! Decodes text files, and describes positions within a text for error messages.
 
 use purlin_base::encoding::{NotText, decode};
 
@@ -23,7 +23,8 @@ pub(super) fn offset_of(text: &str, line: usize, column: usize) -> usize {
     (start + column.saturating_sub(1)).min(text.len())
 }
 
-/// Names the character at `offset` if it is one that editors or copying insert.
+/// Returns a hint for an error message if the character at `offset` is one that editors or copying
+/// insert.
 pub(super) fn lookalike(text: &str, offset: usize) -> &'static str {
     match text.get(offset..).and_then(|rest| rest.chars().next()) {
         Some('\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' | '\u{2019}') => {

@@ -10,9 +10,9 @@ use std::str::FromStr;
 /// A decoded value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Json {
-    /// One line.
+    /// The JSON text, on one line.
     pub text: String,
-    /// Where the strings begin that stand for numbers, such as decimals, in ascending order.
+    /// The ascending offsets in `text` of strings that stand for numbers, such as decimals.
     pub numbers: Vec<u32>,
 }
 
@@ -31,7 +31,7 @@ pub enum Input<'a> {
 #[derive(Clone, Debug)]
 pub struct Encoded {
     pub bytes: Vec<u8>,
-    /// The first field that is valid, but probably a mistake.
+    /// A warning about the first field that is valid, but probably a mistake.
     pub warning: Option<String>,
 }
 
@@ -116,7 +116,7 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
     Ok(value)
 }
 
-/// Whether a float or a double prints as the same number again.
+/// Whether `text` prints as the same number after it is parsed as `F`, a float or a double.
 pub(super) fn survives_as<F: FromStr + Debug>(text: &str) -> bool {
     let printed = text.parse::<F>().ok().and_then(|value| Decimal::parse(&format!("{value:?}")));
     printed.zip(Decimal::parse(text)).is_some_and(|(printed, given)| printed.has_value_of(given))

@@ -52,7 +52,8 @@ pub struct Body<'a> {
 }
 
 impl<'a> Framed<'a> {
-    /// Reads the id from `header`, the last [`KEY_HEADER`] or [`VALUE_HEADER`], or else from `data`.
+    /// Reads the id from `header`, the last [`KEY_HEADER`] or [`VALUE_HEADER`], or else from
+    /// `data`.
     pub fn parse(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, Error> {
         let location = if header.is_some() { "the schema header" } else { "the data" };
         let bytes = header.unwrap_or(data);
@@ -97,7 +98,8 @@ fn read_path(bytes: &mut &[u8]) -> Option<Vec<u32>> {
     (0..count).map(|_| u32::try_from(read_zigzag(bytes)?).ok()).collect()
 }
 
-/// What precedes a payload.
+/// Builds the prefix of a payload: the magic byte, the schema id and, for Protobuf, the message
+/// path.
 pub(super) fn prefix(id: i32, format: Format, path: &[u32]) -> Vec<u8> {
     let mut bytes = [&[MAGIC_ID][..], &id.to_be_bytes()].concat();
     if format == Format::Protobuf {

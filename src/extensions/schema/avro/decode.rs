@@ -29,7 +29,7 @@ pub(super) fn decode(
     decode_as(avro, payload, json, None, budget)
 }
 
-/// As [`decode`], but in the standard notation if that has a dialect.
+/// As [`decode`], but prints the specification's JSON encoding if `standard` gives a dialect.
 pub(super) fn decode_as(
     avro: &Avro,
     payload: &[u8],
@@ -126,7 +126,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// An array, or a map if `keyed`.
+    /// Reads the blocks of an array, or of a map if `keyed`.
     fn blocks(&mut self, item: TypeId, keyed: bool, depth: usize) -> Result<(), Mismatch> {
         self.print(|json| json.push(if keyed { '{' } else { '[' }));
         let mut index = 0;
@@ -159,7 +159,7 @@ impl<'a> Decoder<'a> {
         let position = self.index(branches.len(), "union branch")?;
         let start = self.json.as_ref().map_or(0, |json| json.len());
         self.value(branches[position], depth)?;
-        // Printing looks at the other branches.
+        // Printing inspects the other branches, so a wide union costs more.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
         let avro = self.avro;

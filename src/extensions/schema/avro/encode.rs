@@ -14,7 +14,8 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use num_bigint::BigInt;
 use std::collections::BTreeMap;
 
-/// Steps of encoding a JSON value of any size, with its defaults and the union branches tried.
+/// The steps that encoding a JSON value may take whatever its size. Defaults and the union branches
+/// that are tried count too.
 const ENCODE_STEPS_FREE: usize = 200_000;
 
 /// How JSON stands for Avro values.
@@ -22,9 +23,11 @@ const ENCODE_STEPS_FREE: usize = 200_000;
 pub(super) enum Notation {
     /// What decoding prints, and the other forms that people write.
     Natural,
-    /// The specification's, for defaults: no logical types, and one character for each byte.
+    /// The specification's notation for defaults: no logical types, and one character for each
+    /// byte.
     Default,
-    /// The same, checked as loosely as Java does: any string is bytes, a fixed or a symbol.
+    /// As `Default`, but checked as loosely as Java does: any string passes as bytes, a fixed or a
+    /// symbol.
     DefaultShape,
     /// The specification's JSON encoding: as for defaults, but a union names its branch.
     Standard,
@@ -268,7 +271,7 @@ impl<'a> Encoder<'a> {
         }))
     }
 
-    /// The error says what was expected.
+    /// Appends a value of a scalar type. The error says what was expected.
     fn scalar(&mut self, kind: &Type, node: &Node, notation: Notation) -> Result<(), String> {
         let out = &mut self.out;
         match (kind, &node.value) {
@@ -378,7 +381,7 @@ fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// A default is rounded, as Java rounds it.
+/// Parses a float or a double. Only a default may lose its value by rounding, as it does in Java.
 fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
     text: &str,
     notation: Notation,
@@ -387,7 +390,8 @@ fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
     parse_float(text).or_else(|expected| text.parse().ok().filter(|_| is_default).ok_or(expected))
 }
 
-/// JavaScript writes large integers as strings, and data frames write `1.0`, so both are accepted.
+/// Reads an int or a long. The natural notation also accepts strings, which JavaScript writes for
+/// large integers, and `1.0`, which data frames write.
 fn integer(
     node: &Node,
     temporal: Option<Temporal>,

@@ -60,7 +60,7 @@ pub(super) fn binary(node: &Node, size: Option<usize>) -> Binary {
     }
 }
 
-/// What the stored numbers or bytes of a type stand for, if not for themselves.
+/// Describes the logical type of stored numbers or bytes for a message. `None` if they have none.
 pub(super) fn meaning(kind: &Type) -> Option<String> {
     Some(match kind {
         Type::Int(temporal) | Type::Long(temporal) => match (*temporal)? {
@@ -115,7 +115,8 @@ pub(super) fn ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
     Some(format!("the logical type {} has no effect: {cause}", name.describe()))
 }
 
-/// The same for a field, whose type has these branches.
+/// Explains why a logical type or a scale that is declared on a field is ignored. `branches` are
+/// those of the field's type.
 pub(super) fn ignored_in_field<'a>(
     node: &Node,
     mut branches: impl Iterator<Item = &'a Type>,
@@ -136,7 +137,7 @@ pub(super) fn ignored_in_field<'a>(
 }
 
 impl Temporal {
-    /// Why a stored number was probably meant in another unit.
+    /// Returns a warning if a stored number was probably meant in another unit.
     pub fn warning(self, value: i64) -> Option<String> {
         // The years 2001 to 2099.
         const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;

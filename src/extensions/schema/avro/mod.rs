@@ -1,7 +1,8 @@
 //! Avro schemas and data.
 //!
 //! Avro for Java is the reference for the stored text, defaults and compatibility. `apache-avro`
-//! differs from it in all three, and its values are not bounded per payload, so Purlin does not use it.
+//! differs from it in all three, and its values are not bounded per payload, so Purlin does not use
+//! it.
 
 mod decode;
 mod encode;

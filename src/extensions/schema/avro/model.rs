@@ -11,7 +11,7 @@ pub(super) type TypeId = usize;
 pub(crate) struct Avro {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
-    /// Of the logical types that have no effect.
+    /// Warnings about logical types that have no effect.
     pub(super) warnings: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ pub(super) enum Binary {
 /// The name of a record, enum or fixed.
 pub(super) struct Name {
     pub(super) full: String,
-    /// Full names.
+    /// The aliases, as full names.
     pub(super) aliases: BTreeSet<String>,
 }
 

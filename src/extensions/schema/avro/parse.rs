@@ -47,7 +47,8 @@ impl Parser {
     /// The full names that `text` uses, but does not define.
     pub(super) fn undefined(text: &str) -> Vec<String> {
         let mut parser = Parser { undefined: Some(BTreeSet::new()), ..Parser::default() };
-        // Names before a fault count, or the first of them would be reported in place of that fault.
+        // Names that precede a parse error are returned too. Otherwise the caller would report the
+        // first of them as unknown, instead of that error.
         let _ = parser.add(text, false);
         let names = parser.undefined.unwrap_or_default();
         names.into_iter().filter(|name| !parser.names.contains_key(name)).collect()
@@ -245,7 +246,8 @@ impl Parser {
         Ok(self.push(Type::Fixed { name, size, meaning: logical::binary(node, Some(size)) }))
     }
 
-    /// Runs last, because a default can be a value of the record that is being defined.
+    /// Checks the defaults of fields. It runs last, because a default can be a value of the record
+    /// that is being defined.
     fn check_defaults(&self, text_bytes: usize) -> Result<(), Fault> {
         let mut encoder = Encoder::new(&self.avro, text_bytes);
         for kind in &self.avro.types[self.first..] {
@@ -272,12 +274,12 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// A leading dot stands for the empty namespace.
+/// Whether `name` is a valid full name. A leading dot stands for the empty namespace.
 fn is_full_name(name: &str) -> bool {
     name.split('.').all(is_name) || name.strip_prefix('.').is_some_and(is_name)
 }
 
-/// `index` has the last position of each symbol.
+/// Refuses invalid and repeated enum symbols. `index` has the last position of each symbol.
 fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<(), String> {
     for (ordinal, symbol) in symbols.iter().enumerate() {
         if !is_name(symbol) {

@@ -12,7 +12,7 @@ const TYPE_KEYS: [&str; 10] =
 
 const FIELD_KEYS: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
-/// The stored text. To `normalize` also sorts properties and aliases.
+/// Prints the text to store. With `normalize`, properties and aliases are sorted.
 pub(super) fn print(root: &Node, normalize: bool) -> String {
     Printer { normalize }.schema(root, "").compact()
 }
@@ -72,7 +72,7 @@ impl Printer {
         }
         out.extend(properties);
         out.extend(self.aliases(node, &|alias| match split_name(alias, namespace) {
-            // Java drops the dot, which moves the alias into the type's namespace.
+            // The dot is kept. Java drops it, which moves the alias into the type's namespace.
             ("", name) if !namespace.is_empty() => format!(".{name}"),
             _ => relative(alias, namespace),
         }));
@@ -118,7 +118,7 @@ impl Printer {
         properties
     }
 
-    /// A default or a property.
+    /// Rewrites the value of a default or a property as Java prints it.
     fn value(&self, node: &Node) -> Node {
         match &node.value {
             Value::Number(digits) if digits.contains(['.', 'e', 'E']) => {

@@ -16,7 +16,8 @@ struct Resolution<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
     findings: &'a mut Findings,
-    /// A pair that is being compared counts as compatible, which ends recursion.
+    /// The result for each pair of reader and writer types. A pair that is still being compared
+    /// counts as compatible, which ends recursion.
     results: BTreeMap<(TypeId, TypeId), bool>,
 }
 

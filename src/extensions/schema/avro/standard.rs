@@ -8,7 +8,8 @@ use crate::document::Node;
 use crate::{Dialect, Error, Json, WorkBudget};
 
 impl Avro {
-    /// `size` is that of the node's JSON.
+    /// Encodes `node` from the specification's JSON encoding. `size` is the length of its JSON
+    /// text.
     pub(crate) fn encode_standard(&self, node: &Node, size: usize) -> Result<Vec<u8>, Error> {
         let mut encoder = Encoder::new(self, size);
         encoder.value(self.root, node, Notation::Standard)?;

@@ -70,7 +70,7 @@ const CONSTRAINTS: [&str; 20] = [
 /// Keywords whose subschemas apply to the value itself.
 const IN_PLACE: [&str; 7] = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"];
 
-/// Keywords whose subschemas apply to its parts.
+/// Keywords whose subschemas apply to a value's items or properties.
 const NESTED: [&str; 8] = [
     "items",
     "prefixItems",
@@ -106,6 +106,7 @@ impl Node {
         })
     }
 
+    /// Whether `name` is among the values of the constraint `keyword`.
     pub(super) fn lists(&self, keyword: &str, name: &str) -> bool {
         self.values(keyword).iter().any(|value| value == name)
     }
@@ -123,7 +124,8 @@ impl Node {
 }
 
 impl Graph {
-    /// Follows the schema at [`BASE`]. All drafts get the keywords of 2020-12.
+    /// Builds the graph of the schema at [`BASE`]. The keywords of older drafts become those of
+    /// 2020-12.
     pub(super) fn build(registry: &Registry<'_>) -> Result<Graph, Error> {
         let invalid = |error| unresolved(&error);
         let base = jsonschema::uri::from_str(BASE).map_err(invalid)?;
@@ -250,7 +252,8 @@ impl Graph {
         Some(())
     }
 
-    /// The longest chain from `id`, and the subschemas on all its chains.
+    /// Returns the length of the longest chain from `id`, and the number of subschemas on all its
+    /// chains.
     fn measure(
         &self,
         id: NodeId,
@@ -284,7 +287,7 @@ fn shape_of_time(format: &str) -> Option<Shape> {
     match format {
         "date" => Some(Shape::Date),
         "date-time" => Some(Shape::Timestamp(6)),
-        // It has an offset, which a time of day cannot hold.
+        // JSON Schema's `time` has an offset, which `Shape::Time` cannot hold.
         "time" => Some(Shape::String),
         _ => None,
     }

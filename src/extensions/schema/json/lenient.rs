@@ -1,7 +1,7 @@
-//! Removes the mistakes that a stored schema may have where they never had an effect.
+//! Removes malformed keywords that never had an effect, so that a stored schema still compiles.
 //!
-//! The meta-schema does not follow a `$ref`, so a schema may have been registered by a validator that
-//! ignored these keywords. It must go on accepting and refusing the same values.
+//! The meta-schema does not follow a `$ref`, so a schema may have been registered by a validator
+//! that ignored these keywords. It must go on accepting and refusing the same values.
 
 use super::walk;
 use jsonschema::Draft;

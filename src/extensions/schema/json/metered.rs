@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::slice;
 
-/// Steps that a pattern counts beside its text, since it may backtrack.
+/// Steps that reading a string costs beyond its length, since a pattern may backtrack on it.
 const PATTERN_STEPS: usize = 32;
 
 pub(super) struct MeteredJson;
@@ -131,7 +131,7 @@ impl<'a> Array<'a, MeteredJson> for Metered<'a, &'a [Value]> {
     }
 
     fn is_unique(&self) -> bool {
-        // The items may be of any size.
+        // Each item is charged many steps, because it may be of any size.
         self.1.spend(self.0.len() * 1024) && unique::is_unique(self.0)
     }
 }

@@ -127,8 +127,8 @@ fn unresolved(error: &jsonschema::ReferencingError) -> Error {
 }
 
 impl JsonSchema {
-    /// Parses a schema, and checks it against its draft. Its dependencies are stored already, and so is
-    /// the schema itself unless it is parsed as `strict`.
+    /// Parses a schema, and checks it against its draft. Mistakes without an effect are tolerated
+    /// in schemas that are already stored: the dependencies, and the schema itself unless `strict`.
     pub(super) fn parse(
         text: &str,
         dependencies: &[Dependency],
@@ -231,7 +231,7 @@ impl JsonSchema {
         else {
             return Ok(());
         };
-        // The budget covers one tree.
+        // The memory budget covers only one tree, and the text is parsed again below.
         drop(value);
         Err(match document::parse(text) {
             Ok(root) => root.locate(follow(&root, path.as_str()).at, mismatch),
@@ -315,7 +315,7 @@ impl Fields for JsonSchema {
 
 /// Fails if the parsed payload would exceed the budget.
 pub(super) fn reserve_tree(payload: &[u8], work_budget: &WorkBudget<'_>) -> Result<(), Error> {
-    // The first node of a map.
+    // The memory of a map's first node, which every object is charged.
     const OBJECT_BYTES: usize = 640;
     if work_budget.covers(payload.len() * OBJECT_BYTES) {
         return Ok(());

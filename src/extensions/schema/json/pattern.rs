@@ -1,4 +1,5 @@
-//! Rewrites the patterns that JavaScript and Java read literally where the validator sees syntax.
+//! Rewrites regular expressions, so that characters which JavaScript and Java read literally are
+//! not syntax to the validator.
 
 use super::walk;
 use serde_json::Value;

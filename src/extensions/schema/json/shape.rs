@@ -85,7 +85,8 @@ impl Graph {
         Shape::record(fields.collect(), !is_closed)
     }
 
-    /// Parsing has refused cycles and long chains among these keywords.
+    /// The types that a subschema allows. The recursion is bounded, because parsing has refused
+    /// cycles and long chains of subschemas.
     fn types(&self, id: NodeId) -> Types {
         let node = &self.nodes[id];
         let any_of =

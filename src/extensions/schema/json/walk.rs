@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 const NAMED: [&str; 6] =
     ["properties", "patternProperties", "definitions", "$defs", "dependentSchemas", "dependencies"];
 
-/// Unknown keywords are entered too, because a `$ref` may point into them.
+/// Calls `visit` for `schema` and each subschema. Unknown keywords are entered too, because a
+/// `$ref` may point into them.
 pub(super) fn each_subschema(schema: &mut Value, visit: &mut dyn FnMut(&mut Map<String, Value>)) {
     let members = match schema {
         Value::Array(items) => {

@@ -1,4 +1,5 @@
-//! What protoc refuses, but `prost-reflect` links. Clients could not load such a descriptor.
+//! Refuses files that `prost-reflect` links but protoc does not accept, because clients could not
+//! load their descriptors.
 
 use super::messages;
 use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
@@ -20,7 +21,7 @@ fn require(holds: bool, path: &[i32], cause: &'static str) -> Result<(), Fault> 
     if holds { Ok(()) } else { Err((path.to_vec(), cause)) }
 }
 
-/// `ranges` are inclusive.
+/// Refuses ranges that are reversed or overlap. `ranges` are inclusive.
 fn check_ranges(ranges: impl Iterator<Item = (i64, i64)>, path: &[i32]) -> Result<(), Fault> {
     let mut ranges: Vec<_> = ranges.collect();
     ranges.sort_unstable();

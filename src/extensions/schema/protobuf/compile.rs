@@ -27,20 +27,21 @@ const ROOT: &str = "default";
 /// The field `dependency` of a file's descriptor.
 const IMPORT_TAG: i32 = 3;
 
-/// What a file may contain.
+/// How strictly a file is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Checks {
-    /// What protoc accepts.
+    /// Only what protoc accepts passes.
     Strict,
-    /// What can be linked.
+    /// Whatever can be linked passes.
     Lenient,
-    /// Also unknown options, as other registries allow. The linked file lacks those that do not affect payloads.
+    /// Unknown options pass too, as in other registries. Options that do not affect payloads are
+    /// dropped from the linked file.
     AnyOptions,
 }
 
 pub(super) struct Compiled {
     pub(super) file: FileDescriptor,
-    /// With relative names, and options in order.
+    /// The unlinked descriptor, which keeps relative names and the order of options.
     pub(super) written: FileDescriptorProto,
     pub(super) layout: Layout,
 }
@@ -95,9 +96,11 @@ pub(super) fn imports(text: &str) -> Vec<String> {
 #[derive(Default)]
 struct Unit {
     descriptor: FileDescriptorProto,
-    /// If it arrived as a descriptor: that, with the custom options that `descriptor` cannot hold.
+    /// The encoded descriptor, if the file arrived as one. It has the custom options that
+    /// `descriptor` cannot hold.
     encoded: Option<Vec<u8>>,
-    /// Kept apart, because linking takes quadratic time with them.
+    /// The source positions. They are kept out of `descriptor`, because linking takes quadratic
+    /// time with them.
     locations: SourceCodeInfo,
 }
 
@@ -272,7 +275,8 @@ fn check_scope(
     Ok(())
 }
 
-/// Checks an element of a scope whose full name has `scope` bytes. Returns the length of its own.
+/// Checks an element's name and options. `scope` is the length of the enclosing full name with its
+/// dot, and the result is that length for the element.
 fn check(scope: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(format!("{} is not a valid name", quoted(name)));

@@ -35,7 +35,8 @@ struct Field {
     oneof: Option<OneofDescriptor>,
 }
 
-/// The two kinds of descriptor share these methods, but no trait.
+/// Builds a `Field` from the descriptor of a field or an extension, which share these methods but
+/// no trait.
 macro_rules! field {
     ($it:ident, $oneof:expr) => {
         Field {
@@ -63,7 +64,7 @@ impl Field {
         })
     }
 
-    /// For other fields, null means absent.
+    /// Whether JSON's null is a value of this field. For other fields, null means absent.
     fn holds_null(&self) -> bool {
         !self.is_list
             && (is_null(&self.kind)
@@ -328,6 +329,7 @@ impl Encoder<'_> {
     }
 }
 
+/// Encodes a message whose JSON is a string: a timestamp, a duration or a field mask.
 fn formatted(message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
     let text = node
         .as_str()

@@ -1,20 +1,20 @@
-//! Where the entries of maps stand among nested messages.
+//! Tracks the entry messages of maps, which affect the indexes of nested messages.
 //!
 //! A record names a nested message by its index. Purlin, like protoc, counts the entry message of
-//! every map. Java counts the `message` declarations of the text, so it skips a `map<>` field. An entry
-//! that was declared as a message therefore stays one, if any other message follows it.
+//! every map. Java counts the `message` declarations of the text, so it skips a `map<>` field. An
+//! entry that was declared as a message therefore stays one, if any other message follows it.
 
 use super::compile::options;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use std::collections::BTreeSet;
 
-/// The entries that precede a nested message, by full name.
+/// The map entry messages that precede another nested message, by full name.
 #[derive(Default)]
 pub(super) struct Layout {
-    /// Those that the text or the descriptor declares as messages.
+    /// The entries that the text or the descriptor declares as messages.
     declared: BTreeSet<String>,
-    /// Those of `map<>` fields.
+    /// The entries that `map<>` fields imply, which Java does not count.
     hidden: BTreeSet<String>,
     is_descriptor: bool,
 }
@@ -56,15 +56,15 @@ impl Layout {
         !normalize && self.declared.contains(entry.full_name())
     }
 
-    /// Whether the nested messages are printed before the maps. Only Java declares entries in a text,
-    /// and it stops counting them when it normalizes.
+    /// Whether the nested messages are printed before the maps. Only Java declares entries in a
+    /// text, and it stops counting them when it normalizes.
     pub(super) fn puts_maps_last(&self, outer: &MessageDescriptor, normalize: bool) -> bool {
         normalize
             && !self.is_descriptor
             && outer.child_messages().any(|child| self.declared.contains(child.full_name()))
     }
 
-    /// What Java means by a path, if that can differ from other clients.
+    /// The message that Java resolves `path` to, if that can differ from other clients.
     pub(super) fn message_for_java(
         &self,
         file: &FileDescriptor,
@@ -97,7 +97,8 @@ impl Layout {
     }
 }
 
-/// The message at `path`, among those that `counts`. The empty path is the first message.
+/// Finds the message at `path`, counting only the nested messages that `counts` accepts. The empty
+/// path is the first message.
 pub(super) fn follow(
     file: &FileDescriptor,
     path: &[u32],

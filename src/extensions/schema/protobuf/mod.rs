@@ -27,7 +27,7 @@ pub(super) struct Protobuf {
     file: FileDescriptor,
     required: payload::Required,
     layout: Layout,
-    /// The texts with `map<>` for every map, if those are others than the stored ones.
+    /// The texts with `map<>` for every map, if they differ from the stored ones.
     with_map_fields: Option<Printed>,
 }
 
@@ -55,7 +55,8 @@ impl Protobuf {
                 result => result?,
             };
             let plain = print::print(&compiled.file, &compiled.written, &compiled.layout, false);
-            // A descriptor can say what no text can. The schema in use is the one that is stored.
+            // A descriptor can express things that text cannot, so the printed text is compiled
+            // again. The schema in use is then the one that is stored.
             if plain != text {
                 check_size(&plain)?;
                 compiled = Compiled {
@@ -107,7 +108,7 @@ impl Protobuf {
         )))
     }
 
-    /// The message at `path` for a JSON value.
+    /// Encodes a JSON value as the message at `path`.
     pub(super) fn encode(
         &self,
         value: &Node,
@@ -189,7 +190,8 @@ fn messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
     all
 }
 
-/// `prost-reflect` assumes descriptors that protoc has checked, and can panic on others.
+/// Runs `work`, and turns a panic into an error. `prost-reflect` assumes descriptors that protoc
+/// has checked, and can panic on others.
 fn guarded<T>(
     error: fn(String) -> Error,
     work: impl FnOnce() -> Result<T, Error>,

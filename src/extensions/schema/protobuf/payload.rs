@@ -1,4 +1,5 @@
-//! Protobuf messages as JSON, in the standard mapping. Only Confluent's dialect has its field names.
+//! Validates Protobuf messages, and prints them in the standard JSON mapping. Confluent's dialect
+//! uses the fields' JSON names, and the native one their names in the file.
 
 use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
 use super::{Protobuf, guarded};
@@ -19,8 +20,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 impl Protobuf {
-    /// The message that a record holds. Where clients differ on a path, Java's reading applies only
-    /// if the payload fits it alone.
+    /// The message type of a record. Where clients resolve a path differently, Java's type is used
+    /// only if the payload fits it and does not fit the usual one.
     fn message_of(
         &self,
         body: &Body<'_>,
@@ -90,7 +91,8 @@ fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessag
 /// The required fields of each message that has any, by its full name.
 pub(super) type Required = BTreeMap<String, Vec<FieldDescriptor>>;
 
-/// Finds them once, so that a check takes time for the payload's fields only.
+/// Collects the required fields in advance, so that a check takes time only for the payload's
+/// fields.
 pub(super) fn required_fields(pool: &DescriptorPool) -> Required {
     let mut required = Required::new();
     for message in pool.all_messages() {
@@ -124,11 +126,11 @@ fn check_required(message: &DynamicMessage, required: &Required) -> Result<(), M
 /// The messages of `google.protobuf` that are not objects of their fields in JSON.
 pub(super) enum Special {
     Any,
-    /// Stands for its only field.
+    /// A message that is written as its only field.
     Wrapper(FieldDescriptor),
     /// Any JSON value.
     Value,
-    /// A string of its own format.
+    /// A message that is written as a string in a format of its own.
     Text,
 }
 

@@ -221,7 +221,7 @@ impl Rules<'_> {
                 true
             }
             (.., Encoding::Delimited) => true,
-            // A list of numbers can be packed, which a single number cannot read.
+            // A list of numbers can be packed, and a singular field cannot read that.
             _ => match (label(field), label(written)) {
                 (Some(own), Some(other)) if own != other => differs(own, other),
                 _ => true,

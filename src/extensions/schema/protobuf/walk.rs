@@ -1,4 +1,4 @@
-//! Checks a message in place. Decoding it would take up to 200 times its size.
+//! Validates an encoded message without decoding it, which would take up to 200 times its size.
 
 use super::payload::Required;
 use crate::WorkBudget;
@@ -18,12 +18,13 @@ const VALUE_BYTES: usize = 96;
 /// The most memory that one byte decodes to.
 pub(super) const TREE_BYTES_PER_BYTE_MAX: usize = (MESSAGE_BYTES + VALUE_BYTES) / 2;
 
-/// What a well-formed message showed.
+/// What the walk found out about a well-formed message.
 #[derive(Default)]
 pub(super) struct Walked {
     /// About the memory that decoding takes.
     pub(super) tree_bytes: usize,
-    /// A message lacks a required field, unless another part of it has that.
+    /// Whether a message lacked a required field. Another occurrence of that message, which
+    /// decoding merges with it, may still have the field.
     pub(super) may_be_incomplete: bool,
     pub(super) has_unknown_fields: bool,
 }

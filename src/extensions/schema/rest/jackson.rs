@@ -1,6 +1,7 @@
 //! JSON as Jackson 2 writes it to bytes, after it has read it into a tree with its defaults.
 //!
-//! - A string has the fewest escapes, except that a character beyond U+FFFF is two escaped surrogates.
+//! - A string has the fewest escapes, except that a character beyond U+FFFF is two escaped
+//!   surrogates.
 //! - A whole number keeps its digits. Any other becomes a double, in Java's notation.
 //! - A repeated name keeps its first position and its last value.
 //!
@@ -11,7 +12,7 @@ use crate::value::parse_float;
 use crate::{Error, WorkBudget};
 use std::io::Write as _;
 
-/// Jackson refuses more.
+/// The deepest nesting of objects that Jackson accepts.
 const OBJECT_DEPTH_MAX: usize = 1000;
 
 /// Where a member is in the output.
@@ -31,7 +32,7 @@ struct Writer {
     open: Vec<usize>,
 }
 
-/// `json` must be one valid JSON value.
+/// Rewrites `json` as Jackson would write it. It must be one valid JSON value.
 pub(super) fn rewrite(json: &str, budget: &WorkBudget<'_>) -> Result<Vec<u8>, Error> {
     let mut writer = Writer { out: Vec::with_capacity(json.len()), ..Writer::default() };
     let mut rest = json.as_bytes();
@@ -127,7 +128,8 @@ impl Writer {
             self.out.extend_from_slice(if text == "-0" { b"0" } else { text.as_bytes() });
             return Ok(());
         }
-        // Jackson would store "Infinity" or 0.0, which is another value and no rounding.
+        // A number outside a double's range is refused. Jackson would store "Infinity" or 0.0,
+        // which is a different value rather than a rounded one.
         let usual = text.parse().ok().filter(|value: &f64| value.is_normal());
         let value = usual.map_or_else(|| parse_float(text), Ok).map_err(|_| {
             let number = quoted(text);
@@ -185,7 +187,7 @@ impl Writer {
     }
 }
 
-/// As `Double.toString` since Java 19.
+/// Writes `value` as `Double.toString` does since Java 19.
 fn write_double(out: &mut Vec<u8>, value: f64) {
     let magnitude = value.abs();
     let shortest = format!("{magnitude:e}");

@@ -1,4 +1,5 @@
-//! Keys and values as Confluent's REST API has them in JSON. Avro has its specification's JSON encoding.
+//! The JSON forms of keys and values in Confluent's REST API. Avro uses the JSON encoding of its
+//! specification.
 
 mod jackson;
 
@@ -8,10 +9,10 @@ use super::{Error, WorkBudget};
 /// partition, so neither dialect may ever change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// That of Confluent's proxy, and so of the Java libraries that it uses.
+    /// The spelling of Confluent's proxy, and so of the Java libraries that it uses.
     Confluent,
-    /// That of release 0.1.3, and of the native routes: JSON keeps its escapes and digits, and
-    /// Protobuf has the file's field names and sorted maps.
+    /// The spelling of release 0.1.3, and of the native routes: JSON keeps its escapes and digits,
+    /// and Protobuf has the file's field names and sorted maps.
     Native,
 }
 

@@ -12,7 +12,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Types(u8);
 
-/// By bit.
+/// The names of the types, indexed by their bit in `Types`.
 const NAMES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
 
 impl Types {
@@ -58,12 +58,12 @@ impl Types {
         !self.and(other).is_empty()
     }
 
-    /// Whether no value is left.
+    /// Whether the set allows no type.
     pub(super) fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Each type alone.
+    /// Splits the set into sets of one type each.
     pub(super) fn each(self) -> impl Iterator<Item = Types> {
         (0..NAMES.len()).map(|at| Types(1 << at)).filter(move |one| self.has(*one))
     }

@@ -39,7 +39,8 @@ struct Rules<'a> {
     writer: &'a Graph,
     policy: Policy,
     findings: &'a mut Findings,
-    /// A comparison that is in progress counts as compatible, which ends recursion.
+    /// The results so far. A comparison that is in progress counts as compatible, which ends
+    /// recursion.
     results: BTreeMap<(Part, NodeId, Types), bool>,
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
@@ -121,6 +122,7 @@ impl<'a> Rules<'a> {
         result
     }
 
+    /// As `follows`, but caches the result and bounds the recursion.
     fn covers(&mut self, part: Part, writer: NodeId, types: Types) -> bool {
         if let Some(&result) = self.results.get(&(part, writer, types)) {
             return result;
@@ -139,6 +141,7 @@ impl<'a> Rules<'a> {
         result
     }
 
+    /// Whether every value of `writer` that has one of `types` satisfies this part of the reader.
     fn follows(&mut self, part: Part, writer: NodeId, mut types: Types) -> bool {
         let mut own = Vec::new();
         let mut choices = Vec::new();
@@ -221,7 +224,7 @@ impl<'a> Rules<'a> {
         compatible & self.negation(reader, writer)
     }
 
-    /// The reader may exclude only what the writer excludes, so the roles swap.
+    /// Compares `not`. The reader may exclude only what the writer excludes, so the roles swap.
     fn negation(&mut self, reader: &Node, writer: &Node) -> bool {
         let &[excluded] = reader.list("not") else { return true };
         let written = writer.list("not").first().copied().unwrap_or(FALSE);

@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
-/// The stored text of `file`, whose unlinked descriptor is `written`. To `normalize` also sorts
-/// imports, options, fields and enum values, and gives types their full names.
+/// Prints the text to store for `file`, whose unlinked descriptor is `written`. With `normalize`,
+/// imports, options, fields and enum values are sorted, and types have their full names.
 pub(super) fn print(
     file: &FileDescriptor,
     written: &FileDescriptorProto,
@@ -108,7 +108,8 @@ impl Member<'_> {
 
 /// The messages of a file or a message that are still to be printed.
 struct Scope<'a> {
-    /// By index. `None` is the place of a hidden one.
+    /// The messages in the order of their indexes. `None` stands for one that a map or a group
+    /// declares.
     slots: VecDeque<Option<(MessageDescriptor, &'a DescriptorProto)>>,
     hidden: BTreeMap<String, &'a DescriptorProto>,
 }
@@ -133,7 +134,8 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// The `extend` blocks of a scope: those that declare groups, and the others.
+/// The `extend` blocks of a scope. They are all `early`, before the remaining messages, if any
+/// declares a group, and otherwise `late`.
 #[derive(Default)]
 struct Extends {
     early: String,
@@ -221,7 +223,7 @@ impl Printer<'_> {
         )
     }
 
-    /// The messages that must be declared before `member` declares a hidden one.
+    /// Prints the messages that must be declared before `member` declares a hidden one.
     fn preceding(&self, member: &Member<'_>, scope: &mut Scope<'_>) -> String {
         let mut out = String::new();
         if member.hidden().is_some() {
@@ -322,7 +324,7 @@ impl Printer<'_> {
     fn enumeration(&self, linked: &EnumDescriptor, written: &EnumDescriptorProto) -> String {
         let mut values: Vec<_> = written.value.iter().collect();
         if let (true, Some((_, rest))) = (self.normalize, values.split_first_mut()) {
-            // The first value is the default, so it stays.
+            // The first value is the default, so it stays first.
             rest.sort_by_key(|value| value.number());
         }
         let mut body = self.statements(&linked.options(), written_options!(written));
