@@ -6,8 +6,8 @@
 //!  "headers":[{"key":"h","value":"x"}]}
 //! ```
 //!
-//! Bytes that are not UTF-8 are written as base64, and the field gets a neighbour that says so:
-//! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and its neighbour names the
+//! Bytes that are not UTF-8 are written as base64, and a second field says so:
+//! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and a second field names the
 //! schema or the format: `"value_schema_id":7`, `"value_format":"long"`.
 
 use crate::spelling::{did_you_mean, nearest};
@@ -77,7 +77,8 @@ struct JsonHeader<'a> {
     value_encoding: Option<&'static str>,
 }
 
-/// The bytes as text, and how they had to be encoded if they are none.
+/// Returns the bytes as text, and the name of the encoding if they are not UTF-8 and had to be
+/// encoded.
 pub fn text_of(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), None),
@@ -106,7 +107,7 @@ fn content(
     Ok((text.map(Content::Text), encoding))
 }
 
-/// A number, or a GUID's text.
+/// A schema id as JSON: a number, or a GUID as a string.
 pub fn id_value(id: SchemaId) -> Value {
     match id {
         SchemaId::Id(number) => number.into(),
@@ -162,11 +163,13 @@ pub struct Read {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
-    /// A part that names the schema which decoded it, and that has no encoder now. It stays JSON text.
+    /// The key or value that names the schema which decoded it, but has no encoder now. It stays
+    /// JSON text.
     pub unencoded: Option<Part>,
 }
 
-/// Fields that a record may have. Topic and offset are given anew, and read over.
+/// Fields that a record may have. `topic` and `offset` are accepted but ignored, because the record
+/// gets new ones.
 const FIELDS: [&str; 14] = [
     "topic",
     "partition",
@@ -184,7 +187,8 @@ const FIELDS: [&str; 14] = [
     "headers",
 ];
 
-/// Headers are parsed into a list, which takes many times the memory of their text.
+/// The most JSON text that a record's headers may have. They are parsed into a list, which takes
+/// many times the memory of their text.
 const HEADERS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The JSON text of each field that is not null. Values are never parsed into a tree: they keep
@@ -294,7 +298,7 @@ fn next_value(text: &str) -> Option<(&str, &str)> {
 fn unknown(field: &str) -> String {
     let field = excerpt(field);
     let near = match field.to_lowercase().as_str() {
-        // kcat -J
+        // These are the field names that `kcat -J` prints.
         "payload" => Some("value"),
         "ts" => Some("timestamp"),
         lower => nearest(lower, FIELDS.into_iter()),
@@ -352,7 +356,8 @@ fn string(fields: &Fields<'_>, field: &str) -> Result<Option<String>, String> {
     fields.get(field).map(parse).transpose()
 }
 
-/// A key or value. One that was decoded stays JSON, where `null` is a value and no tombstone.
+/// Reads a key or a value. One that was decoded stays JSON, in which `null` is a value and not a
+/// tombstone.
 fn part(
     fields: &Fields<'_>,
     [field, encoding, schema_id, format]: [&str; 4],
@@ -376,8 +381,8 @@ fn part(
     Ok(json.map(|json| Bytes::copy_from_slice(json.as_bytes())))
 }
 
-/// An object or array is stored as its JSON text. A bare number is refused, because clients
-/// serialise numbers in different ways.
+/// Reads a key or value that has no schema. An object or array is stored as its JSON text. A bare
+/// number is refused, because clients serialise numbers in different ways.
 fn bytes(fields: &Fields<'_>, field: &str, encoding: &str) -> Result<Option<Bytes>, String> {
     let text = match fields.get(field) {
         Some(json) if json.starts_with(['{', '[']) => Some((*json).to_owned()),

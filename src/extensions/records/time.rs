@@ -65,7 +65,8 @@ pub fn absolute_time(text: &str) -> Result<TimestampMs, String> {
     })
 }
 
-/// If `number` is a time between 2001 and 2100 in another unit: that unit, and the milliseconds.
+/// Returns the likely unit of `number` and its value in milliseconds, if it is a time between 2001
+/// and 2100 in a unit other than milliseconds.
 pub fn unit_mistaken_for_ms(number: i64) -> Option<(&'static str, i64)> {
     let readings = [
         ("seconds", number.saturating_mul(1_000)),

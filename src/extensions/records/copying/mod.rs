@@ -1,4 +1,4 @@
-//! The work that backups, restores and mirrors do for each batch. Pure.
+//! Selects and rewrites record batches for backups, restores and mirrors. It does no I/O.
 //!
 //! It is in this crate because a release build does not optimise `backup`.
 

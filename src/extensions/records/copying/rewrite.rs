@@ -1,12 +1,12 @@
-//! Turning a partition's saved batches into the log of another cluster. Records and their offsets
+//! Turns a partition's saved batches into the log of another cluster. Records and their offsets
 //! stay the same.
 //!
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
 //! - Producer ids are removed, because the target allocates the same ones again. Transactions need
 //!   theirs, and get ids from a range that no cluster allocates. Idempotency keys are the same in
 //!   every cluster, so they stay if the target supports them, also where their records are gone.
-//! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to see
-//!   a tombstone. The records that it deletes may be back, from an earlier increment.
+//! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to
+//!   see a tombstone. The records that it deletes may be back, from an earlier increment.
 //! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
 //!
 //! Invariant: the output depends only on the input, so a restore can resume at any batch.
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 /// Offsets that one empty batch spans at most: a segment's relative offsets have 31 bits.
 const FILLER_SPAN_MAX: i32 = i32::MAX;
 
-/// The rewrite of one partition.
+/// Rewrites the batches of one partition, in offset order.
 #[derive(Debug, Default)]
 pub struct Rewriter {
     /// The log start offset. Batches below it are left out.
@@ -42,7 +42,8 @@ impl Rewriter {
         Self { start, restored, ..Self::default() }
     }
 
-    /// For a log whose offsets below `attached` get only empty batches, from the target's end on.
+    /// Creates a rewriter for a log whose records below `attached` are not copied. Only empty
+    /// batches cover those offsets, from the target's log end `restored` on.
     pub fn attaching(restored: Offset, attached: Offset) -> Self {
         Self { restored, next: restored.min(attached), ..Self::default() }
     }
@@ -55,7 +56,8 @@ impl Rewriter {
         Self { next: end, open, ..Self::default() }
     }
 
-    /// Lets the target recognise the retry of an HTTP write that the source has stored.
+    /// Keeps idempotency keys, so that the target recognises the retry of an HTTP write that the
+    /// source has stored.
     #[must_use]
     pub fn keeping_keys(self, keeps_keys: bool) -> Self {
         Self { keeps_keys, ..self }
@@ -73,13 +75,16 @@ impl Rewriter {
         self.output.reserve_exact(bytes);
     }
 
-    /// After a failback, a transaction of the log's own producer is ended by its former copy.
+    /// Maps a producer id into the restored range. If the log has an open transaction under the
+    /// original id, as after a failback, that id is used, so that the copied marker ends the
+    /// transaction.
     fn mapped(&self, id: ProducerId) -> ProducerId {
         let own = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
         if self.open.contains_key(&own) { own } else { ProducerId(id.0 | RESTORED_PRODUCER_MIN.0) }
     }
 
-    /// Adds verified batches while the output stays within `bytes_max`, or is empty. Returns the others.
+    /// Adds verified batches while the output stays within `bytes_max`, but always one if the
+    /// output is empty. Returns the remaining batches.
     pub fn push_within<'a>(&mut self, mut batches: &'a [u8], bytes_max: usize) -> &'a [u8] {
         while !batches.is_empty() {
             let header = BatchHeader::parse(batches).expect("invariant: it was verified");
@@ -174,11 +179,12 @@ impl Rewriter {
         self.output.len()
     }
 
-    /// The batches since the last call.
+    /// Takes the batches that were output since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 
+    /// Extends the log to `until` with empty batches.
     pub fn fill(&mut self, until: Offset) {
         while self.next < until {
             let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);

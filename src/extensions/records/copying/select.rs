@@ -8,16 +8,16 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub struct Selection {
     pub headers: Vec<BatchHeader>,
-    /// Their bytes in the response.
+    /// The position of the selected batches in the response.
     pub range: Range<usize>,
     /// Where the next fetch begins.
     pub next: Offset,
-    /// Compaction has removed records from these offsets.
+    /// Whether some of these offsets have no record, as after compaction.
     pub has_gap: bool,
 }
 
 impl Selection {
-    /// The application records; a marker has none.
+    /// Counts the application's records, without control batches.
     pub fn records(&self) -> u64 {
         let batches = self.headers.iter().filter(|header| !header.is_control());
         batches.map(|header| u64::from(header.record_count.unsigned_abs())).sum()
@@ -72,8 +72,9 @@ pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Sele
     Ok(selection)
 }
 
-/// Checks saved batches, which must lie within `offsets`, and moves its start past them. Returns the size of
-/// those before the first that is bad or incomplete, or an error if there are none.
+/// Checks saved batches, which must lie within `offsets`, and advances `offsets.start` past them.
+/// Returns the bytes before the first bad or incomplete batch, or an error if that is the very
+/// first.
 pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchError> {
     let mut size = 0;
     loop {

@@ -11,7 +11,8 @@ const ASSIGNMENTS: [&str; 8] = ["=", "|=", "+=", "-=", "*=", "/=", "%=", "//="];
 /// The tokens that end an expression for both operators.
 const SEPARATORS: [&str; 10] = ["|", ",", ";", ":", ")", "]", "}", "then", "elif", "else"];
 
-/// Fails with both readings of the first such expression in a program whose syntax is valid.
+/// Refuses the first ambiguous expression, with an error that shows both readings. The program's
+/// syntax must be valid.
 pub(super) fn refuse(code: &str) -> Result<(), String> {
     let tokens = Lexer::new(code).lex().unwrap_or_default();
     search(code, &tokens)
@@ -50,7 +51,7 @@ fn search(code: &str, tokens: &[Token<&str>]) -> Result<(), String> {
     check_expression(code, &expression)
 }
 
-/// `tokens` are slices of `code`, and make one expression.
+/// Fails if one expression has both an assignment and `//`. Its `tokens` must be slices of `code`.
 fn check_expression(code: &str, tokens: &[&str]) -> Result<(), String> {
     // The pattern of a binding is no part of the expression that it binds.
     let tokens = match tokens {

@@ -1,6 +1,7 @@
 //! Messages between a jq process and its parent. Both are the same binary, so there is no version.
 //!
-//! A message is its length and its bytes. The first request sets the process up, and has no response.
+//! A message is its length and its bytes. The first request sets the process up, and has no
+//! response.
 
 use bytes::{Buf as _, Bytes};
 use std::io::{self, Read, Write};
@@ -42,7 +43,7 @@ pub(super) fn receive(from: &mut impl Read) -> io::Result<Bytes> {
     Ok(Bytes::from(message))
 }
 
-/// Reads a message. Each method returns `None` at its end.
+/// Reads the fields of a message in order. Each method returns `None` at the end of the message.
 pub struct Fields(Bytes);
 
 impl Fields {

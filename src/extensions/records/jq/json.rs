@@ -1,7 +1,7 @@
 //! Validates JSON (RFC 8259) and finds members in it, without allocating.
 //!
-//! `jiter` took 1.3 to 1.7 times as long on records of short fields, and refuses JSON that jq takes:
-//! more than 200 levels, or an integer of more than 4,300 digits.
+//! `jiter` took 1.3 to 1.7 times as long on records of short fields, and refuses JSON that jq
+//! takes: more than 200 levels, or an integer of more than 4,300 digits.
 //!
 //! The private functions take a position, and return the one after their token, or `None`.
 
@@ -43,7 +43,7 @@ pub(super) fn elements<'a>(
 
 #[inline]
 fn space(text: &[u8], mut at: usize) -> usize {
-    // The first comparison settles it for JSON without whitespace.
+    // In JSON without whitespace, the first comparison already ends the loop.
     while text
         .get(at)
         .is_some_and(|byte| *byte <= b' ' && matches!(byte, b' ' | b'\n' | b'\r' | b'\t'))
@@ -53,7 +53,7 @@ fn space(text: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Inlined, so that only a nested value costs a call.
+/// Skips one value. It is inlined, so that only a nested value costs a call.
 #[inline(always)]
 fn value(text: &[u8], at: usize, depth: usize) -> Option<usize> {
     let word = |word: &[u8]| text[at..].starts_with(word).then_some(at + word.len());
@@ -148,7 +148,7 @@ fn string(text: &[u8], at: usize) -> Option<usize> {
     }
 }
 
-/// Surrogates must come in pairs, as jaq requires.
+/// Skips an escape in a string. Surrogates must come in pairs, as jaq requires.
 fn escape(text: &[u8], at: usize) -> Option<usize> {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;

@@ -1,7 +1,8 @@
 //! Finds the names by which a program may look up a row's members.
 //!
-//! Any constant string may become one, as in `has("a")`. Those that cannot are left out: the keys that
-//! the program writes, the strings that it compares with values, and the members of `.source`.
+//! Any constant string may be such a name, as in `has("a")`. Those that cannot are left out: the
+//! keys that the program writes, the strings that it compares with values, and the members of
+//! `.source`.
 
 use super::numbers::children;
 use jaq_core::load::lex::StrPart;
@@ -35,7 +36,8 @@ pub(super) fn collect(term: &mut Term<&str>, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Whether it reads a member's value. `.key` may hold a member's name, as in `with_entries`.
+/// Whether `term` reads a member's value. `.key` does not count, because it may hold a member's
+/// name, as in `with_entries`.
 fn is_value(term: &Term<&str>) -> bool {
     steps(term).is_some_and(|path| path.last().is_some_and(|last| last != "key"))
 }

@@ -1,7 +1,8 @@
 //! Runs users' jq programs, for connectors, `purlin consume --filter` and the console's search.
 //!
 //! jaq limits neither time, memory nor stack, and a stack overflow or a failed allocation aborts a
-//! Rust process. Programs therefore run in a child process, which a record may end.
+//! Rust process. Programs therefore run in a child process, so that a bad record ends only that
+//! one.
 
 mod ambiguity;
 mod filter;

@@ -1,4 +1,4 @@
-//! The parent's side of a jq process.
+//! Starts a jq child process, exchanges messages with it, and finds out why it ended.
 
 use super::frame;
 use super::sandbox::EXIT_TIMEOUT;
@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 
-/// Bytes read of the last output of a jq process that has ended.
+/// The most bytes that are read from the stderr of a jq process that has ended.
 const STDERR_BYTES_MAX: u64 = 1_000;
 
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
 
-/// Declares that this executable is `purlin`. A program that embeds a node must not be started
-/// again in the place of a jq process.
+/// Declares that this executable is `purlin`, which allows jq processes to start. They run the
+/// current executable, which must not be a program that only embeds a node.
 pub fn allow() {
     IS_ALLOWED.store(true, Ordering::Relaxed);
 }
@@ -26,7 +26,7 @@ pub fn allow() {
 pub enum Ended {
     /// The filter exceeded a limit.
     ByFilter(String),
-    /// A signal from outside, for example.
+    /// The process ended for another reason, such as a signal from outside.
     Otherwise(String),
 }
 
@@ -40,6 +40,7 @@ pub struct Process {
     record_ms_max: u64,
 }
 
+/// A child process that is killed when it is dropped.
 struct Killed(Child);
 
 impl Process {
@@ -83,7 +84,7 @@ impl Process {
         };
         let Self { mut child, stdin, stdout, record_ms_max, .. } = self;
         purlin_base::debug!(%error, "the jq process ended");
-        // Closed pipes end a process that is still there.
+        // Closing the pipes ends the process if it is still running.
         drop((stdin, stdout));
         let ended = spawn::blocking("jq exit", move || child.explain(record_ms_max)).await;
         Err(ended.flatten().unwrap_or_else(|| Ended::Otherwise(error.to_string())))
@@ -107,7 +108,7 @@ impl Killed {
     fn explain(&mut self, record_ms_max: u64) -> Option<Ended> {
         let mut said = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {
-            // Without its last words, the exit status has to do.
+            // If stderr cannot be read, the exit status alone gives the cause.
             let _ = stderr.take(STDERR_BYTES_MAX).read_to_end(&mut said);
         }
         let said = String::from_utf8_lossy(&said);
@@ -121,7 +122,8 @@ impl Killed {
         } else if said.contains("panicked") {
             format!("crashed on it: {}", said.trim())
         } else {
-            // A connector's error is stored in the cluster, and this may quote a record.
+            // The output is only logged, because it may quote a record, and a connector's error is
+            // stored in the cluster.
             if !said.trim().is_empty() {
                 purlin_base::warn!("the jq process said: {:?}", said.trim());
             }

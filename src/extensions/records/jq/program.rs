@@ -36,7 +36,7 @@ impl<'a> HasLut<'a, Data> for Context<'a> {
 
 /// Compiles a program, or says what is wrong with it.
 pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
-    // The program as it was written gives the errors that its author can understand.
+    // The program is first compiled without rewriting, so that errors refer to its author's text.
     compile_after(Vec::new(), code, variables)?;
     ambiguity::refuse(code)?;
     let call = if variables.is_empty() {
@@ -50,7 +50,8 @@ pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, Strin
     Ok(Compiled { filter: compile_after(definitions, &call, variables)?, names })
 }
 
-/// The parts of a program that may be its body. A module header changes nothing, and ends at a semicolon.
+/// The parts of a program that may be its body. A module header changes nothing, and ends at a
+/// semicolon.
 fn bodies(code: &str) -> impl Iterator<Item = &str> {
     [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]))
 }

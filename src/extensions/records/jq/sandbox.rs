@@ -1,4 +1,4 @@
-//! The inside of a jq process: its pipes, and its limits of time and memory.
+//! The child's side of a jq process: its pipes, and its limits on time and memory.
 
 use super::frame;
 use bytes::Bytes;
@@ -15,7 +15,8 @@ pub(super) const EXIT_TIMEOUT: i32 = 124;
 
 const TICK_MS: u64 = 100;
 
-/// By this factor, a lack of CPU can extend a record's time. A pipeline's transaction outlasts that.
+/// The largest factor by which a lack of CPU can extend a record's time limit. A pipeline's
+/// transaction outlasts the extended limit.
 const STRETCH_MAX: u64 = 4;
 
 /// The number of the record in progress, or 0 between requests.
@@ -28,7 +29,7 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Also returns the first request.
+    /// Opens the pipes to the parent, and also returns the first request, which is the setup.
     pub fn open() -> io::Result<(Self, Bytes)> {
         // The standard streams would buffer by line.
         let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -63,7 +64,8 @@ impl Sandbox {
     }
 }
 
-/// Counts ticks rather than elapsed time, so that a suspended machine does not blame a record.
+/// Ends the process when a record exceeds a limit. It counts ticks rather than elapsed time, so
+/// that a suspension of the machine is not charged to a record.
 fn watch(record_ms: u64, memory_bytes: Option<u64>) {
     let mut last = 0;
     let mut ticks = 0;
@@ -73,7 +75,7 @@ fn watch(record_ms: u64, memory_bytes: Option<u64>) {
         let current = CURRENT.load(Ordering::Relaxed);
         let is_over = |limit| usage::of(None).is_some_and(|usage| usage.resident_bytes > limit);
         if current != 0 && memory_bytes.is_some_and(is_over) {
-            // The parent then sees what it sees where the system enforces the limit.
+            // The parent then sees the same failure as on a system that enforces the limit itself.
             handle_alloc_error(Layout::new::<u8>());
         }
         if current == 0 || current != last {
@@ -91,8 +93,8 @@ fn cpu_ms() -> u64 {
     usage::process_time().as_millis() as u64
 }
 
-/// On a busy machine, the process may hardly have run. That is no fault of the record, so it gets
-/// more time, up to a bound.
+/// Whether a record has used up its time. On a busy machine the process may hardly have run, so the
+/// record then gets more time, up to a bound.
 fn is_overdue(limit_ms: u64, elapsed_ms: u64, cpu_ms: u64) -> bool {
     elapsed_ms >= limit_ms * STRETCH_MAX || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
 }

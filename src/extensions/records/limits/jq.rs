@@ -3,13 +3,13 @@
 /// Milliseconds that a filter may run on one record.
 pub(crate) const RECORD_MS_MAX: u64 = 2_000;
 
-/// Memory of the process that runs it.
+/// Memory of the process that runs a filter.
 pub(crate) const MEMORY_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Bytes of the largest record that a filter sees. A larger one counts as failed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes after which a chunk ends.
+/// Bytes of queued records at which the filter's queue is full, and they are evaluated.
 pub const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Characters of a filter's error that are reported.

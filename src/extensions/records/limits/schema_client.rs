@@ -6,7 +6,7 @@ pub(crate) const ATTEMPT_MS_MAX: u64 = 15_000;
 /// Milliseconds for which a request is retried while no node can be reached.
 pub(crate) const REACH_MS_MAX: u64 = 3_000;
 
-/// The same while nodes report a passing failure.
+/// Milliseconds for which a request is retried while nodes report a temporary failure.
 pub(crate) const RETRY_MS_MAX: u64 = 40_000;
 
 /// Milliseconds before the first retry.

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// Subjects in a listing.
+/// The most subjects that a listing may have.
 const SUBJECTS_MAX: usize = 1_000_000;
 /// A listing with fewer names is taken to be complete.
 const SHORT_LIST_MAX: usize = 1_000;
@@ -81,9 +81,11 @@ pub struct Version {
     pub version: i32,
     pub id: i32,
     pub source: Source,
-    /// Not every registry reports this; [`Registry::history`] sets it for all.
+    /// Whether the version is soft-deleted. Not every registry reports this; [`Registry::history`]
+    /// sets it for all.
     pub is_deleted: bool,
-    /// Confluent's data contracts, which are carried along.
+    /// This field and `rule_set` are Confluent's data contracts, which an import passes on
+    /// unchanged.
     metadata: Option<Value>,
     rule_set: Option<Value>,
 }
@@ -217,11 +219,13 @@ impl Registry {
         self.send("POST", path, Some(json!({ "entries": entries }))).await?.body.map(drop)
     }
 
-    /// Sorted. With `deleted`, also those with only soft-deleted versions.
+    /// Lists the subjects, sorted. With `deleted`, those with only soft-deleted versions are
+    /// included.
     pub async fn subjects(&self, deleted: bool) -> Result<Vec<String>, Error> {
         let path = format!("/subjects?deleted={deleted}");
         let mut names = self.all_names(&path).await?;
-        // Registries differ in whether that covers every context, and whether they have any.
+        // Registries differ in whether the plain listing covers every context, and in whether they
+        // have contexts at all.
         match self.all_names(&format!("{path}&subjectPrefix={}", encoded(":*:"))).await {
             Ok(more) => names.extend(more),
             Err(Error::Refused { .. }) => {}
@@ -230,7 +234,8 @@ impl Registry {
         Ok(names.into_iter().collect())
     }
 
-    /// A registry may cut a long list off without saying so, or may ignore `offset`.
+    /// Reads a listing page by page. A registry may truncate a long list without saying so, or may
+    /// ignore `offset`.
     async fn all_names(&self, path: &str) -> Result<BTreeSet<String>, Error> {
         let mut names = BTreeSet::new();
         let mut page_path = path.to_owned();
@@ -255,7 +260,7 @@ impl Registry {
         Ok(numbers)
     }
 
-    /// Each number in order, with whether that version is soft-deleted.
+    /// The subject's version numbers in order, each with whether that version is soft-deleted.
     pub async fn numbers(&self, subject: &str) -> Result<Vec<(i32, bool)>, Error> {
         // In this order, a version that is registered meanwhile does not seem deleted.
         let all = self.versions(subject, true).await?;
@@ -329,7 +334,8 @@ impl Registry {
         Ok(self.call::<Registered>("POST", path, Some(body)).await?.id)
     }
 
-    /// The highest id that the context of this version has given out, if its schema is deleted for good.
+    /// The highest id that was assigned in the context of `known`, if it is above that version's id
+    /// and its schema is permanently deleted.
     pub(super) async fn highest_lost_id(&self, known: &Version) -> Result<Option<i32>, Error> {
         let read = async |id| {
             optional(
@@ -392,7 +398,8 @@ impl Registry {
         self.config_at(scoped("config", subject)).await
     }
 
-    /// The settings that apply to the subject. This needs no right to the registry's own.
+    /// The settings that apply to the subject. Reading them needs no permission for the registry's
+    /// global settings.
     pub async fn effective_config(&self, subject: &str) -> Result<Config, Error> {
         self.config_at(format!("{}?defaultToGlobal=true", scoped("config", Some(subject)))).await
     }
@@ -430,7 +437,8 @@ impl Registry {
         Ok(response.and_then(|response| response["mode"].as_str().map(str::to_owned)))
     }
 
-    /// `force` allows [`Mode::Import`] where schemas exist.
+    /// Sets the mode of a subject, or of the registry. `force` allows [`Mode::Import`] where
+    /// schemas exist.
     pub async fn set_mode(
         &self,
         subject: Option<&str>,
@@ -453,7 +461,7 @@ fn id_path(id: SchemaId) -> String {
     }
 }
 
-/// Without the parameter, the subject's config decides.
+/// The query that asks for normalization. Without it, the subject's config decides.
 fn normalizing(normalize: bool) -> &'static str {
     if normalize { "?normalize=true" } else { "" }
 }

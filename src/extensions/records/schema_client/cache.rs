@@ -6,13 +6,13 @@ use purlin_schema::{Schema, SchemaId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Parsed schemas that one client keeps. The oldest makes way.
+/// Parsed schemas that one client keeps. The oldest is evicted first.
 const CACHED_SCHEMAS_MAX: usize = 1_000;
-/// Bytes of their texts, with those of their references.
+/// Bytes of the cached schemas' texts, with those of their references.
 const CACHED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Ids whose failed look-up is remembered, so that each record does not cost a request.
 const CACHED_MISSES_MAX: usize = 1_000;
-/// Milliseconds for which it is remembered.
+/// Milliseconds for which a failed look-up is remembered.
 const MISS_AGE_MS: u64 = 5_000;
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ struct State {
     /// The ids of `schemas` with their sizes, oldest first.
     order: VecDeque<(SchemaId, usize)>,
     bytes: usize,
-    /// Apart from the schemas, so that binary data with random ids evicts none.
+    /// Failed look-ups. They are kept separately, so that binary data with random ids evicts no
+    /// schema.
     misses: BTreeMap<SchemaId, (Instant, Error)>,
 }
 

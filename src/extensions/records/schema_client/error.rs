@@ -47,7 +47,7 @@ impl Error {
     }
 }
 
-/// `None` for what does not exist.
+/// Turns a "not found" error into `None`.
 pub fn optional<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),

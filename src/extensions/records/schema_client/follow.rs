@@ -1,5 +1,5 @@
-//! What a registry that keeps following another needs beyond an import: the ids of both, as their
-//! exports list them, and the versions that the source has replaced.
+//! Extends an import for a registry that keeps following another. It reads the ids of both from
+//! their exports, and finds the versions that the source has replaced.
 
 use super::import::{SubjectVersion, reservation, unless_refused};
 use super::{Error, Registry, Version, context};
@@ -21,9 +21,9 @@ pub(super) fn id_of(version: &Version) -> Id {
 #[derive(Default)]
 pub(super) struct Ids {
     pub(super) guids: BTreeMap<Id, Guid>,
-    /// Those that are deleted for good, or reserved.
+    /// The ids that are permanently deleted, or reserved.
     pub(super) retired: BTreeSet<Id>,
-    /// Also those that the user may not describe.
+    /// All subjects, including those that the user may not describe.
     pub(super) subjects: BTreeSet<String>,
 }
 
@@ -55,6 +55,7 @@ impl Ids {
         Some(())
     }
 
+    /// Whether `id` is retired in this registry, and had a different schema than it has in `other`.
     pub(super) fn once_meant_another(&self, id: &Id, other: &Self) -> bool {
         let former =
             self.guids.get(id).filter(|guid| **guid != UNKNOWN && self.retired.contains(id));
@@ -67,14 +68,14 @@ impl Ids {
     }
 }
 
-/// What decides whether a version of the target makes way.
+/// The facts that decide whether a version of the target is deleted to match the source.
 #[derive(Clone, Copy)]
 struct Evidence {
     /// The id and the soft deletion of the source's version with the same number.
     theirs: Option<(i32, bool)>,
-    /// Its subject is a copy, and its id means the same schema at the source.
+    /// Whether the version's subject is a copy, and its id means the same schema at the source.
     is_shared: bool,
-    /// The source has deleted its id for good, and still has the subject.
+    /// Whether the source has permanently deleted the version's id, and still has the subject.
     is_withdrawn: bool,
 }
 
@@ -87,8 +88,8 @@ fn is_replaced(id: i32, is_deleted: bool, evidence: Evidence) -> bool {
     }
 }
 
-/// The subjects that are `known` to be copies, and those of which the target has only the source's versions.
-/// Equal ids do not prove a copy: two registries that one tool has filled have them too.
+/// The subjects that are `known` to be copies, and those of which the target has only the source's
+/// versions. Equal ids do not prove a copy: two registries that one tool has filled have them too.
 pub(super) fn copies(
     [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     known: &BTreeSet<String>,
@@ -128,7 +129,8 @@ pub(super) fn replaced(
 }
 
 impl Registry {
-    /// Leaves the next `count` ids of each context unused, because another registry may have given them out.
+    /// Leaves the next `count` ids of each context unused, because another registry may have given
+    /// them out.
     pub async fn skip_ids(&self, count: i32) -> Result<(), Error> {
         let ids = Ids::read(self).await?.unwrap_or_default();
         let mut highest = ids.highest();

@@ -22,7 +22,7 @@ const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 pub(super) struct Http {
     agent: ureq::Agent,
-    /// Without logins and final slashes.
+    /// The nodes' URLs, without logins and trailing slashes.
     urls: Vec<String>,
     authorization: Option<Secret>,
 }
@@ -53,7 +53,7 @@ impl Http {
             .timeout_connect(Some(Duration::from_millis(CONNECT_MS_MAX)))
             .timeout_global(Some(Duration::from_millis(ATTEMPT_MS_MAX)))
             .max_idle_connections_per_host(READS_MAX)
-            // The login goes to the given hosts only.
+            // Redirects and proxies are off, so that the login goes only to the given hosts.
             .max_redirects(0)
             .proxy(None)
             .http_status_as_error(false);

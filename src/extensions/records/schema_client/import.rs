@@ -60,7 +60,7 @@ impl std::fmt::Display for Problem {
 pub struct Contents {
     registry: Registry,
     versions: BTreeMap<SubjectVersion, Version>,
-    /// `None` is the registry's own.
+    /// The configs by subject or context. The key `None` holds the registry's global config.
     configs: BTreeMap<Option<String>, Config>,
     subjects: usize,
     /// What the registry refused to show, by subject.
@@ -73,7 +73,8 @@ impl Contents {
         contents.unreadable.pop_first().map_or(Ok(contents), |(_, error)| Err(error))
     }
 
-    /// Goes on after a subject or config that is refused.
+    /// Reads a registry, and records each subject or config that it refuses to show instead of
+    /// failing.
     async fn read_allowed(registry: &Registry) -> Result<Self, Error> {
         let names = registry.subjects(true).await?;
         let mut contexts: BTreeSet<String> =
@@ -137,8 +138,9 @@ impl Contents {
         Ok(())
     }
 
-    /// A list omits what the user may not describe. Without an export, an unused name tells whether it may
-    /// describe every subject.
+    /// Records the subjects that the listing omitted because the user may not describe them.
+    /// Without an export, it reads an unused name to learn whether the user may describe every
+    /// subject.
     async fn find_hidden(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
         let is_unlisted = |scope: &Option<String>| {
             !self.configs.contains_key(scope) && !self.unreadable.contains_key(scope)
@@ -155,7 +157,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Ids above all listed ones, each with its context. Records may still name them.
+    /// The highest id of each context, where it is above all listed ones and permanently deleted.
+    /// Records may still name such ids.
     async fn lost_ids(&self) -> Result<Vec<(String, i32)>, Error> {
         let mut versions: Vec<_> = self.versions.values().collect();
         versions.sort_dyn_by_key(|version| version.id);
@@ -179,10 +182,10 @@ impl Contents {
     }
 }
 
-/// What the target lacks.
+/// The changes that bring the target up to date with the source, and what cannot be copied.
 #[derive(Default)]
 pub struct Plan {
-    /// Each after its references and the earlier versions of its subject.
+    /// The versions to register, each after its references and the earlier versions of its subject.
     pub versions: Vec<Version>,
     /// Soft deletions, each before those of its references.
     pub deletions: Vec<Version>,
@@ -238,15 +241,16 @@ fn named(version: &Version) -> String {
 }
 
 impl Plan {
-    /// Only adds to the target.
+    /// Plans a one-time import, which removes no version from the target permanently.
     pub async fn new(source: Contents, target: &Registry) -> Result<Self, Error> {
         let (held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
         let lost = source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree();
         Self::between(source, held, &ids.unwrap_or_default(), lost).await
     }
 
-    /// For a target that keeps following the source. Subjects fail one at a time, and those that the source
-    /// has replaced are replaced if they are among the previous plan's `copies`.
+    /// Plans an update of a target that keeps following the source. A problem affects only its own
+    /// subject. Versions that the source has replaced are replaced in the target if their subject
+    /// is a copy; `copies` are those of the previous plan.
     pub async fn following(
         source: &Registry,
         target: &Registry,
@@ -304,7 +308,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Leaves the target's side of each conflict as it is. The source's ids are still kept from use.
+    /// Leaves the target's side of each conflict as it is. The source's ids are still kept from
+    /// use.
     fn spare_conflicting(&mut self) {
         let spared =
             BTreeSet::of(self.conflicts.iter().filter_map(|conflict| conflict.subject.as_ref()));
@@ -325,7 +330,8 @@ impl Plan {
         }
     }
 
-    /// Those of the source's `used` ids that none of its versions has are reserved.
+    /// Plans the difference between `source` and the target's contents `held`. Ids in `used` that
+    /// no version has are reserved, unless the target knows them already.
     async fn between(
         source: Contents,
         held: Contents,
@@ -402,6 +408,7 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Plans the copy of a version that the target lacks, or records why it cannot be copied.
     /// `former` is the GUID that the version's id once had in the target.
     async fn add(
         &mut self,
@@ -440,7 +447,8 @@ impl Plan {
         Ok(())
     }
 
-    /// The mode of a subject or context overrides the registry's import mode.
+    /// Records a conflict where the mode of a subject or context would block the plan, since it
+    /// overrides the registry's import mode.
     async fn check_modes(&mut self, target: &Registry) -> Result<(), Error> {
         let changed = self
             .deletions
@@ -566,7 +574,7 @@ async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<boo
     Ok(normal(new).await?.zip(normal(held).await?).is_some_and(|(new, held)| new == held))
 }
 
-/// Each version after its references, and after the earlier versions of its subject.
+/// Sorts versions so that each follows its references and the earlier versions of its subject.
 fn ordered(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
     let mut order = Vec::with_capacity(waiting.len());
     // A stack instead of recursion: a subject may have many thousands of versions.

@@ -13,7 +13,8 @@ use tokio::sync::Mutex;
 
 pub(super) struct Kafka {
     cluster: Arc<Cluster>,
-    /// Not one of the cluster's: responses leave in order, and these may wait for a failover.
+    /// A dedicated connection. Responses arrive in order, so a registry request that waits for a
+    /// failover would delay others on a shared one.
     connection: Mutex<Option<Connection>>,
 }
 

@@ -37,7 +37,8 @@ fn context(subject: &str) -> &str {
     subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name)
 }
 
-/// The subject that a schema of `owner` means by `name`: without a context, it is in the owner's.
+/// Resolves the subject `name` relative to the subject `owner`. A name without a context gets the
+/// owner's.
 pub fn beside(owner: &str, name: &str) -> String {
     match (context(owner), name.starts_with(":.")) {
         ("", _) | (_, true) => name.to_owned(),
@@ -96,12 +97,12 @@ impl Registry {
         Ok(self.parse_weighed(subject, source, false).await?.0)
     }
 
-    /// The same for a schema that is yet to be registered, for which the rules are stricter.
+    /// As `parse`, for a schema that is yet to be registered, for which the rules are stricter.
     pub async fn parse_new(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
         Ok(self.parse_weighed(subject, source, true).await?.0)
     }
 
-    /// Also returns the bytes of all texts.
+    /// Fetches a schema's references and parses it. Also returns the total bytes of the texts.
     async fn parse_weighed(
         &self,
         owner: &str,
@@ -110,7 +111,8 @@ impl Registry {
     ) -> Result<(Schema, usize), Error> {
         let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
         let mut wanted = source.references.clone();
-        // The parser bounds the number and size of references, so it sees each round.
+        // The parser runs after each round of fetches, because it bounds the number and size of
+        // references.
         loop {
             for reference in std::mem::take(&mut wanted) {
                 let version = Selector::Number(reference.version);

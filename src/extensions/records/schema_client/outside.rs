@@ -11,17 +11,17 @@ use std::path::PathBuf;
 pub struct Outside {
     /// Its nodes, separated by commas: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`.
     pub urls: String,
-    /// `USER:PASSWORD`.
+    /// The login for basic authentication, as `USER:PASSWORD`.
     pub user_info: Option<Secret>,
     /// A bearer token.
     pub token: Option<Secret>,
-    /// Replaces the system's trusted CAs.
+    /// A file of CA certificates that replace the system's trusted ones.
     pub ca: Option<PathBuf>,
     pub certificate: Option<PathBuf>,
     pub key: Option<PathBuf>,
 }
 
-/// A URL may hold a password.
+/// Prints no field, because a URL may hold a password.
 impl fmt::Debug for Outside {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outside").finish_non_exhaustive()
@@ -62,14 +62,15 @@ impl Outside {
         Key::parse(key).is_some()
     }
 
-    /// Returns whether the key is known. The value may be `${env:NAME}` or `${file:PATH}`.
+    /// Applies a setting, and returns whether its key is known. The value may be `${env:NAME}` or
+    /// `${file:PATH}`.
     pub fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         let Some(known) = Key::parse(key) else { return Ok(false) };
         let value = expanded(value).map_err(|why| Error::Settings(format!("{key}: {why}")))?;
         let value = Some(value).filter(|value| !value.expose().is_empty());
         let path = || value.as_ref().map(|path| PathBuf::from(path.expose()));
         match known {
-            // `Properties.store` escapes colons.
+            // Java's `Properties.store` escapes colons.
             Key::Url => self.urls = value.unwrap_or_default().expose().replace("\\:", ":"),
             Key::UserInfo => self.user_info = value,
             Key::Token => self.token = value,

@@ -23,7 +23,7 @@ pub(super) type Local =
 /// Why one node gave no reply.
 pub(super) enum Failed {
     Unreachable(String),
-    /// The connection ended. The node may have executed the request, or may be no registry.
+    /// The connection ended. The node may have executed the request, or may not be a registry.
     Dropped(String),
     /// The node is there, and may have executed the request.
     Interrupted(String),

@@ -1,4 +1,4 @@
-//! Keys and values as JSON.
+//! Decodes keys and values to JSON, by the schema that they name or by a number format.
 
 use super::{NumberFormat, NumberFormats};
 use crate::schema_client::{Error, Registry};
@@ -32,7 +32,7 @@ impl Part {
         if self == Self::Key { record.key.as_deref() } else { record.value.as_deref() }
     }
 
-    /// `None` if neither a header nor a prefix names a schema.
+    /// Reads the schema id of this part. `None` if neither a header nor a prefix names a schema.
     fn framed<'a>(
         self,
         bytes: &'a [u8],
@@ -58,7 +58,7 @@ pub enum Written {
 
 #[derive(Debug, Clone)]
 pub struct Decoded {
-    /// One line.
+    /// The JSON text, on one line.
     pub json: Bytes,
     /// See [`Json::numbers`].
     pub numbers: Vec<u32>,
@@ -175,7 +175,8 @@ impl Decoder {
     }
 }
 
-/// Small big-endian numbers, which are common keys, start like such an id.
+/// Whether the id is zero or negative. Small big-endian numbers, which are common keys, start like
+/// a prefix with such an id.
 fn is_like_a_number(id: SchemaId) -> bool {
     matches!(id, SchemaId::Id(..=0))
 }

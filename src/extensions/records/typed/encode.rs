@@ -1,4 +1,4 @@
-//! Text as keys and values.
+//! Encodes text as keys and values, by a schema or a number format.
 
 use super::{NumberFormat, Part};
 use crate::schema_client::{Error, Registry, Selector, Version};
@@ -11,7 +11,7 @@ pub struct Encoder(Target);
 #[derive(Debug, Clone)]
 enum Target {
     Number(NumberFormat),
-    /// The path is that of the Protobuf message.
+    /// A registered schema. `path` selects the Protobuf message.
     Schema {
         schema: Schema,
         id: i32,
@@ -26,7 +26,8 @@ impl From<NumberFormat> for Encoder {
 }
 
 impl Encoder {
-    /// `message` names a Protobuf message; by default it is the first one.
+    /// Fetches a version of a subject to encode with. `message` names a Protobuf message; by
+    /// default it is the first one.
     pub async fn new(
         registry: &Registry,
         subject: &str,
@@ -66,7 +67,8 @@ impl Encoder {
         }
     }
 
-    /// The error names the field and the cause.
+    /// Encodes a key or a value. If JSON input does not fit the schema, it also tries JSON within a
+    /// string, and a key without quotes. The error names the field and the cause.
     pub fn encode(
         &self,
         part: Part,
@@ -92,6 +94,7 @@ impl Encoder {
         }
     }
 
+    /// Encodes the input as it is, without trying other readings.
     fn exactly(&self, input: Input<'_>, budget: &WorkBudget<'_>) -> Result<Encoded, String> {
         let bytes = match (&self.0, input) {
             (Target::Schema { schema, id, path }, _) => {

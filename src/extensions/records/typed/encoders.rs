@@ -12,7 +12,7 @@ pub struct Typed {
     pub value: bool,
 }
 
-/// A part without an encoder stays as it is.
+/// The encoders of a record's key and value. A part without one stays as it is.
 #[derive(Debug, Default)]
 pub struct Encoders {
     pub key: Option<Encoder>,
@@ -32,7 +32,8 @@ impl Encoders {
         Typed { key: self.key.is_some(), value: self.value.is_some() }
     }
 
-    /// The bytes of a JSON key at the start of a line. They may contain the key delimiter.
+    /// The length of a JSON key at the start of a line, or 0 if there is none. Such a key may
+    /// contain the key delimiter.
     pub fn key_length(&self, line: &[u8]) -> usize {
         if self.key.is_none() || !matches!(line.trim_ascii_start(), [b'{' | b'[' | b'"', ..]) {
             return 0;
@@ -65,7 +66,8 @@ impl Encoders {
                 };
                 let encoded = encode(encoder, part, input, budget)?;
                 (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
-                // Readers would prefer such a header to the new prefix.
+                // An old schema header is removed, because readers would prefer it to the new
+                // prefix.
                 record.headers.retain(|header| !part.is_named_by(header));
             }
         }

@@ -1,5 +1,5 @@
-//! The layer between a record's bytes and its values, for `produce`, `consume`, filters, the console
-//! and pipelines.
+//! The layer between a record's bytes and its values, for `produce`, `consume`, filters, the
+//! console and pipelines.
 //!
 //! A value is JSON. It passes in either direction exactly, or is refused with the field and the
 //! cause. Numbers that JSON would round are strings, and [`Numbers`] tells filters where those are.

@@ -65,7 +65,7 @@ impl NumberFormat {
         })
     }
 
-    /// The number may be in quotes.
+    /// Encodes the text of a number, which may be in quotes.
     pub fn encode(self, text: &[u8]) -> Result<Vec<u8>, String> {
         let text = String::from_utf8_lossy(text.trim_ascii());
         let text = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&text);

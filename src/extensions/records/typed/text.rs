@@ -1,4 +1,5 @@
-//! The text that a key or value shows.
+//! Resolves JSON escapes in a key or value so that it can be searched, and quotes text for
+//! messages.
 
 /// A user's text for a message: short, and safe for a terminal.
 pub(super) fn quoted(text: &str) -> String {
@@ -8,7 +9,8 @@ pub(super) fn quoted(text: &str) -> String {
 /// Levels of JSON within JSON strings.
 const NESTING_MAX: usize = 3;
 
-/// Text that holds JSON, with one more level of escapes replaced each time, while that may reveal `wanted`.
+/// Yields copies of JSON text, each with one more level of escapes resolved, for as long as that
+/// may reveal `wanted`.
 pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
     let first = unescape(text, wanted);
     let is_nested = first.is_some()

@@ -36,7 +36,7 @@ pub enum Error {
 enum FilterOutcome {
     Match,
     Miss,
-    /// Only the first failure of a response has its cause.
+    /// The filter failed on the record. Only the first failure of a response carries its cause.
     Failed(String),
 }
 
@@ -46,9 +46,9 @@ pub struct Filter {
     process: Option<Process>,
     waiting: VecDeque<(ConsumerRecord, Numbers)>,
     waiting_bytes: usize,
-    /// For the front of `waiting`.
+    /// The outcomes of the first records in `waiting`, in the same order.
     outcomes: VecDeque<FilterOutcome>,
-    /// So many records are sent one by one, because one of them ended the process.
+    /// How many of the next records are sent one at a time, to find the one that ended the process.
     suspects: usize,
     failed: usize,
     first_failure: Option<String>,

@@ -22,9 +22,10 @@ use std::time::{Duration, Instant};
 
 const MISS: u8 = 0;
 const MATCH: u8 = 1;
-/// The cause follows.
+/// The tag of a record on which the filter failed. The cause follows.
 const FAILED: u8 = 2;
-/// Its text follows, and then the result of the same record. A response has at most one.
+/// The tag of a warning. Its text follows, and then the result of the same record. A response has
+/// at most one.
 const WARNING: u8 = 3;
 
 /// A slow filter responds early, so that its parent can report progress.
@@ -125,7 +126,8 @@ pub(super) fn input(request: &mut Fields, wants_warning: bool) -> Option<Subject
     Some(Subject::new(Val::obj(record), reading))
 }
 
-/// jaq alone would also parse text such as `007`, `NaN` or `1 # one`.
+/// Parses a key, value or header if it is valid JSON, and otherwise makes it a string. jaq alone
+/// would also parse text such as `007`, `NaN` or `1 # one`.
 fn parsed(field: Option<Bytes>) -> Val {
     let Some(bytes) = field else { return Val::Null };
     let bytes = bytes.slice_ref(without_bom(&bytes));

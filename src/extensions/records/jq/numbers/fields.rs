@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 /// The names that a program uses. They decide among fields with the same text.
 #[derive(Default)]
 pub(in crate::jq) struct FieldNames {
-    /// Those that end an operand of an ordering or of arithmetic.
+    /// The last names of paths that are operands of an ordering or of arithmetic.
     operands: BTreeSet<String>,
     all: BTreeSet<String>,
-    /// Its other constant strings.
+    /// The program's constant strings.
     strings: BTreeSet<Vec<u8>>,
 }
 
@@ -32,14 +32,15 @@ impl FieldNames {
         Some(if path.starts_with('.') { path } else { format!(".{path}") })
     }
 
-    /// Whether `text` is that of a field. The program's own empty string often equals one by chance, and
-    /// then only an operand counts.
+    /// Whether `text` comes from a field of `record`. An empty string in the program often equals a
+    /// field by chance, so in that case only a field that is an operand counts.
     pub(super) fn is_field(&self, text: &Val, record: &Val) -> bool {
         let is_own = matches!(text, Val::TStr(text) if text.is_empty() && self.has_string(text));
         self.likeliest(text, record).is_some_and(|((is_operand, _), _)| is_operand || !is_own)
     }
 
-    /// Whether that field is an operand, whether the program names it, and its path.
+    /// Finds the likeliest field that holds `text`. Returns whether it is an operand, whether the
+    /// program names it, and its path.
     fn likeliest(&self, text: &Val, record: &Val) -> Option<((bool, bool), String)> {
         let mut best = None;
         visit(record, &mut Vec::new(), &mut |path, value| {

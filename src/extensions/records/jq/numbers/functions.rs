@@ -1,4 +1,4 @@
-//! The rules as jq functions, for rewritten programs.
+//! Exposes the rules for numbers as jq functions, which rewritten programs call.
 
 use super::rules::Rules;
 use crate::jq::program::Data;

@@ -1,11 +1,13 @@
-//! The rule for numbers in jq.
+//! Defines how jq programs treat numbers that records hold as text.
 //!
-//! - A field that its schema declares numeric is an exact number, although JSON shows it as a string.
-//! - Other text becomes a number where it meets one in an ordering or in arithmetic. If it spells
-//!   none, the record fails.
+//! - A field that its schema declares numeric is an exact number, although JSON shows it as a
+//!   string.
+//! - Other text becomes a number when it is ordered against one or used in arithmetic with one. If
+//!   the text is not a number, the record fails.
 //!
-//! A declared number is held as one of jaq's byte strings, which JSON never yields, and which equals
-//! the text that it shows. Programs are rewritten, so that their operators are those of `rules`.
+//! A declared number is held as one of jaq's byte strings, which JSON never yields, and which
+//! equals the text that it shows. Programs are rewritten, so that their operators are those of
+//! `rules`.
 
 mod fields;
 mod functions;

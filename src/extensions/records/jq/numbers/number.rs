@@ -9,8 +9,8 @@ use std::cmp::Ordering;
 /// Digits after the point, or zeros before it, beyond which arithmetic rounds to a double.
 const EXACT_SCALE_MAX: u64 = 20_000;
 
-/// Whether text is a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` is none, because
-/// programs join it to more digits.
+/// Whether text spells a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` does not
+/// count, because programs join it to more digits.
 pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
     let count = |part: &[u8]| part.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let whole = count(unsigned(text));
@@ -29,8 +29,8 @@ pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
         }
 }
 
-/// Whether two texts spell numbers whose order may differ from their own. Dates such as `20260301`
-/// have the same number of digits, and so the same order.
+/// Whether two texts spell numbers whose numeric order may differ from their order as text. Dates
+/// such as `20260301` have the same number of digits, so both orders agree.
 pub(in crate::jq) fn may_order_wrongly(one: &[u8], other: &[u8]) -> bool {
     let are_alike = one.len() == other.len() && one.iter().chain(other).all(u8::is_ascii_digit);
     !are_alike && is_spelled(one) && is_spelled(other)
@@ -40,7 +40,8 @@ fn unsigned(text: &[u8]) -> &[u8] {
     if let [b'+' | b'-', rest @ ..] = text { rest } else { text }
 }
 
-/// Whether digits are more likely a name than an amount, as in `007`.
+/// Whether digits have a leading zero, as in `007`, and so are more likely an identifier than an
+/// amount.
 pub(super) fn is_code(text: &[u8]) -> bool {
     matches!(unsigned(text), [b'0', b'0'..=b'9', ..])
 }
@@ -82,7 +83,7 @@ pub(super) fn order(left: &Num, right: &Num) -> Ordering {
     }
 }
 
-/// `None` for NaN and the infinities.
+/// Converts a number to an exact decimal. `None` for NaN and the infinities.
 fn decimal(number: &Num) -> Option<BigDecimal> {
     number.to_string().parse().ok()
 }

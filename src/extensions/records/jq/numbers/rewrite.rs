@@ -37,7 +37,8 @@ pub(super) const CONVERTED: [(&str, &str); 8] = [
     ("_nearest", "round"),
 ];
 
-/// A definition sees itself, so a function that is still needed is first saved under another name.
+/// Replacements for jq's functions. A definition sees itself, so an original that is still needed
+/// is first saved under another name.
 const FUNCTIONS: &str = r#"
 def sort_by(f): _sorted(.; map([f])); def sort: _sorted(.; .);
 def min_by(f): sort_by(f)[0];  def min: sort[0];
@@ -72,7 +73,8 @@ def index($x): indices($x)[0]; def rindex($x): indices($x)[-1];
 def _sliced: if isstring and (_unquoted | isnumber) then _shown end;
 "#;
 
-/// The definitions that end with the program, as `_main` with these parameters.
+/// Returns the replacement definitions, followed by the rewritten program as `_main` with these
+/// parameters, and the names that the program uses.
 pub(in crate::jq) fn definitions<'s>(
     code: &'s str,
     parameters: &[&'s str],
@@ -127,7 +129,8 @@ fn then<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
     binary(term, BinaryOp::Pipe(None), Term::Call(function, Vec::new()))
 }
 
-/// Whether a rewritten term asks for a string by its form, whatever the record holds.
+/// Whether the form of a rewritten term shows that the program means a string, whatever the record
+/// holds.
 fn is_text(term: &Term<&str>) -> bool {
     const FUNCTIONS: &str = "tostring tojson join ascii_downcase ascii_upcase";
     match term {
@@ -210,8 +213,8 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     };
 }
 
-/// A path in which a declared number can index an array. Its terms are bound first and in jq's order,
-/// because they read the path's input, while `_key` needs the container.
+/// A path in which a declared number can index an array. Its terms are bound first and in jq's
+/// order, because they read the path's input, while `_key` needs the container.
 fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
     const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
     let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);

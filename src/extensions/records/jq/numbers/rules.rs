@@ -21,13 +21,13 @@ const UNEQUAL: &str = "and text never equals a number; use tonumber, or compare 
 #[derive(Clone, Copy, Default)]
 pub struct Reading {
     pub has_declared: bool,
-    /// The record is a row of a CSV file source. Its numeric cells also count as numbers beside one
-    /// another and in `==`, as in release 497593f.
+    /// Whether the record is a row of a CSV file source. Its numeric cells then also count as
+    /// numbers when they are combined with one another, and in `==`.
     pub has_cells: bool,
     pub wants_warning: bool,
 }
 
-/// The record that programs run on, and what they have met in it.
+/// The record that programs run on, with the state that they collect while they run.
 pub struct Subject {
     record: Val,
     reading: Reading,
@@ -94,17 +94,17 @@ impl<'a> Rules<'a> {
         if let Operand::Declared(number) = self.operand(&value) { Val::Num(number) } else { value }
     }
 
-    /// [`Self::shown`] at every depth.
+    /// Applies [`Self::shown`] at every depth.
     pub(super) fn all_shown(self, value: Val) -> Val {
         self.deeply(value, Self::shown)
     }
 
-    /// [`Self::unquoted`] at every depth.
+    /// Applies [`Self::unquoted`] at every depth.
     pub(super) fn all_unquoted(self, value: Val) -> Val {
         self.deeply(value, Self::unquoted)
     }
 
-    /// [`Self::all_unquoted`], and numeric cells too.
+    /// As [`Self::all_unquoted`], and also turns numeric CSV cells into numbers.
     pub(super) fn all_numeric(self, value: Val) -> Val {
         self.deeply(value, |rules, value| match &value {
             Val::TStr(text) if rules.is_numeric_cell(text) => {
@@ -275,7 +275,7 @@ impl<'a> Rules<'a> {
         let is_jqs = match (self.operand(&left), operator, self.operand(&right)) {
             (Other, ..) | (.., Other) => return operator.run(left, right),
             (Text(one), Math::Add, Text(other)) => {
-                // Pipelines join ids into keys, so whole cells stay text.
+                // Pipelines join ids into keys, so two cells without a fraction are joined as text.
                 let is_sum = self.is_numeric_cell(one)
                     && self.is_numeric_cell(other)
                     && (one.contains(&b'.') || other.contains(&b'.'));
@@ -321,12 +321,14 @@ impl<'a> Rules<'a> {
         Ok(!is_number)
     }
 
-    /// The index of an array, or else the key as it is.
+    /// Turns a declared number into a plain one if it indexes an array. Any other key stays as it
+    /// is.
     pub(super) fn key(self, container: &Val, key: Val) -> Val {
         if matches!(container, Val::Arr(_)) { self.unquoted(key) } else { key }
     }
 
-    /// Whether text can only be a string of the program, such as the padding that a function repeats.
+    /// Whether text can only be a string of the program, such as the padding that a function
+    /// repeats.
     fn is_own_text(self, text: &[u8], value: &Val) -> bool {
         self.names.has_string(text) && self.names.path_of(value, &self.subject.record).is_none()
     }
@@ -357,7 +359,8 @@ impl<'a> Rules<'a> {
         Ok(sum)
     }
 
-    /// Sorts `items` by their `keys`, in runs of equal keys. Grouping is like `==`, and converts no text.
+    /// Sorts `items` by their `keys`, in runs of equal keys. Grouping is like `==`, and converts no
+    /// text.
     pub(super) fn runs(
         self,
         items: &Val,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The most columns for which advice lists names.
 const ADVISED_NAMES_MAX: usize = 40;
 
-/// The field for a data frame's index: the first that no column has.
+/// Names for a data frame's index column. The first that no other column has is used.
 const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
 
 /// What the start of a file says about its rows.
@@ -34,8 +34,8 @@ pub(super) struct Header {
     is_assumed: bool,
 }
 
-/// Reads the header from the start of a file. `None` until the row after it is there too, and for an
-/// empty file. An error may have a line.
+/// Reads the header from the start of a file. `None` until the row after it is there too, and for
+/// an empty file. An error may have a line.
 pub(super) fn open(
     text: &[u8],
     is_last: bool,
@@ -49,7 +49,7 @@ pub(super) fn open(
     }
     let mut start = text.len() - without_bom(text).len();
     let mut given = options.delimiter;
-    // Excel's way to name the delimiter.
+    // A first line such as `sep=;` is Excel's way to name the delimiter.
     if let Some([delimiter, b'\r' | b'\n', ..]) = text[start..].strip_prefix(b"sep=") {
         (given, start) = (given.or(Some(*delimiter)), start + 5);
     }
@@ -90,7 +90,8 @@ pub(super) fn open(
         .filter(|_| options.header_line.is_none() && options.has_header());
     let explain = |line, fault| match (fault, later) {
         (Fault::Other(cause), Some(row)) => {
-            // Other advice would take the title for the header.
+            // The cause's own advice is cut off, because it takes the title for the header. It
+            // stays if the first row may be a header with an unnamed index.
             let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
             let cause =
                 if may_be_index { &cause } else { cause.split("; ").next().unwrap_or_default() };
@@ -104,7 +105,8 @@ pub(super) fn open(
     };
     let table = Table::new(header.map_err(|fault| explain(first.line, fault))?);
     if let Some(later) = later.filter(|_| !options.is_resumed) {
-        // Otherwise the lines of a long title would become records.
+        // The rows up to the likely header are checked now, or the lines of a long title would
+        // become records.
         let rest = &text[table.start()..later.end.max(table.start())];
         let mut rows = table.rows(rest, true, options);
         let mut is_next = true;
@@ -275,7 +277,8 @@ impl Header {
             && !others.contains(&String::new())
             && row.cells.len() == self.names.len()
             && !row.cells[0].trim().is_empty();
-        // One name above words is more likely a title, unless both rows begin with a quote, as R's do.
+        // One name above words is more likely a title, unless both rows begin with a quote, as R's
+        // do.
         let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
         let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));
         if let Some(field) = field
@@ -286,7 +289,7 @@ impl Header {
         }
     }
 
-    /// The options that give each column a name of its own.
+    /// Suggests the options that give each column a name of its own.
     pub(super) fn advise_names(&self, options: &Options) -> String {
         let syntax = options.format.syntax;
         let mut names: Vec<String> = Vec::new();
@@ -354,7 +357,7 @@ fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
     )))
 }
 
-/// Why a first row that can be read may not be what the user meant.
+/// Returns a warning if the first row can be read, but perhaps not as the user meant.
 fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     let header = &sample.rows[0];
     let is_assumed = options.header_line.is_none();

@@ -1,7 +1,8 @@
-//! CSV rows as JSON objects of strings, named by the header. `produce` and the file source share it.
+//! CSV rows as JSON objects of strings, named by the header. `produce` and the file source share
+//! it.
 //!
-//! Callers pass pieces of a file, and get the same rows however they cut it. What could be read in two
-//! ways is refused with its cause, and with the option that settles it.
+//! Callers pass pieces of a file, and get the same rows however they cut it. What could be read in
+//! two ways is refused with its cause, and with the option that settles it.
 
 mod header;
 mod options;
@@ -22,7 +23,7 @@ use std::io;
 use std::ops::Range;
 use table::Table;
 
-/// Bytes up to the end of the row after the header, and of any row that `produce` reads.
+/// The most bytes up to the end of the row after the header, and in any row that `produce` reads.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const READ_BYTES: usize = 128 * 1024;
@@ -37,19 +38,20 @@ fn line_end_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
     memchr::memchr2_iter(b'\r', b'\n', text).filter(|&at| !text[at..].starts_with(b"\r\n"))
 }
 
-/// Where a row stands.
+/// The position of a row in its file.
 #[derive(Debug, Clone)]
 pub struct RowSpan {
-    /// Within the piece, without the line end.
+    /// The row's bytes within the piece, without the line end.
     pub bytes: Range<usize>,
-    /// Its first byte and its line, counted from the first piece.
+    /// The offset of the row's first byte. It and `line` count from the start of the first piece.
     pub offset: u64,
     pub line: u64,
     /// Whether more text could still belong to the row.
     pub is_open: bool,
 }
 
-/// Gets each row, and returns whether it takes it. Reading stops before one that it leaves.
+/// A callback that gets each row, and returns whether it accepts it. Reading stops before a row
+/// that it does not accept.
 pub type Each<'a> = &'a mut dyn FnMut(RowSpan, Result<Row, String>) -> bool;
 
 /// Reads one file.
@@ -57,15 +59,15 @@ pub struct Reader {
     options: Options,
     encoding: &'static Encoding,
     table: Option<Table>,
-    /// Of the next piece.
+    /// The offset at which the next piece starts.
     offset: u64,
     line: u64,
     /// Whether the last piece ended with a CR, which may be half of a line end.
     is_after_cr: bool,
-    /// A row whose JSON is certainly smaller is only checked.
+    /// A row whose JSON is certainly smaller than this is checked, but not converted.
     json_bytes_min: usize,
     warnings: Warnings,
-    /// The cause for rows in another encoding.
+    /// The error message for a row that is not valid in the file's encoding.
     not_text: String,
     /// Rows share an allocation, because another thread frees them.
     buffer: BytesMut,
@@ -85,7 +87,7 @@ enum WarningKind {
 }
 
 impl Warnings {
-    /// Gives each kind once for a file.
+    /// Raises the warning that `find` returns, at most once for each kind and file.
     fn check(&mut self, kind: WarningKind, find: impl FnOnce() -> Option<String>) {
         let is_given = &mut self.given[kind as usize];
         if !*is_given && let Some(warning) = find() {
@@ -111,7 +113,8 @@ impl Reader {
         }
     }
 
-    /// A reader that leaves [`Row::json`] empty, unless it might have `bytes_min`.
+    /// A reader that only checks rows. It leaves [`Row::json`] empty, unless that might reach
+    /// `bytes_min` bytes.
     pub fn checking(options: Options, bytes_min: usize) -> Self {
         Self { json_bytes_min: bytes_min, ..Self::new(options) }
     }
@@ -201,8 +204,8 @@ impl Reader {
         Ok(raw_end)
     }
 
-    /// Reads a whole stream, until `each` leaves a row. Before a read that may wait, and at the end,
-    /// `pause` gets the new warnings, and returns whether to go on.
+    /// Reads a whole stream, until `each` declines a row. Before a read that may wait, and at the
+    /// end, `pause` gets the new warnings, and returns whether to go on.
     pub fn read_to_end(
         &mut self,
         from: &mut dyn io::Read,
@@ -218,7 +221,8 @@ impl Reader {
                     format!("the row exceeds {ROW_BYTES_MAX} bytes, or a quote is never closed");
                 return Err(format!("line {}: {cause}", self.line));
             }
-            // An unfinished row is parsed again, so a long one must grow by much.
+            // An unfinished row is parsed again from its start, so a long one must double before
+            // the next attempt.
             let wanted = if raw.len() > READ_BYTES { 2 * raw.len() } else { raw.len() + 1 };
             while !is_last && raw.len() < wanted {
                 match from.read(&mut buffer) {

@@ -1,13 +1,13 @@
-//! What a user can say about a CSV file.
+//! The user's options for reading a CSV file.
 
 pub use encoding_rs::Encoding;
 use purlin_schema::CellFormat;
 
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// By default, the one that splits the header.
+    /// The delimiter between cells. By default, it is the one that splits the header.
     pub delimiter: Option<u8>,
-    /// Counted from 1. By default, the first line that is not empty.
+    /// The header's line, counted from 1. By default, it is the first line that is not empty.
     pub header_line: Option<u64>,
     /// Replaces the header's names. Without `header_line`, the file then has no header.
     pub columns: Vec<String>,
@@ -17,12 +17,14 @@ pub struct Options {
     pub encoding: Option<&'static Encoding>,
     /// Whether a row may leave out its last cells.
     pub pads_rows: bool,
-    /// Whether a backslash escapes the next character within quotes, or anywhere if the file has no quoting.
+    /// Whether a backslash escapes the next character within quotes, or anywhere if the file has no
+    /// quoting.
     pub has_backslashes: bool,
     /// Whether a quote is a character like any other, as in the text formats of databases.
     pub has_no_quoting: bool,
     pub format: CellFormat,
-    /// Whether an encoder applies `format` field by field, so that rows keep their numbers and times.
+    /// Whether an encoder applies `format` field by field, so that rows keep their numbers and
+    /// times.
     pub is_typed_later: bool,
     /// Whether a part of the file has been read, so that its header cannot turn out to be a title.
     pub is_resumed: bool,

@@ -1,10 +1,10 @@
-//! A piece of a file as UTF-8, and the way back to the file's own bytes.
+//! Decodes a piece of a file to UTF-8, and maps offsets in that text back to the file.
 
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use purlin_schema::Syntax;
 use std::borrow::Cow;
 
-/// Stands for bytes that the encoding does not have. It is no part of any UTF-8.
+/// Replaces bytes that are invalid in the file's encoding. This byte never occurs in UTF-8.
 const INVALID: u8 = 0xff;
 
 /// The encoding of a file that starts with these bytes.
@@ -16,12 +16,12 @@ fn is_wide(encoding: &'static Encoding) -> bool {
     encoding == UTF_16LE || encoding == UTF_16BE
 }
 
-/// The bytes of a line end.
+/// The size of a CR or LF in this encoding, in bytes.
 pub(super) fn width(encoding: &'static Encoding) -> usize {
     if is_wide(encoding) { 2 } else { 1 }
 }
 
-/// Whether `unit`, which has that width, is CR or LF.
+/// Whether `unit`, which is `width(encoding)` bytes long, is CR or LF.
 pub(super) fn is_line_end(unit: &[u8], encoding: &'static Encoding) -> bool {
     match unit {
         [b'\r' | b'\n'] => true,
@@ -31,10 +31,10 @@ pub(super) fn is_line_end(unit: &[u8], encoding: &'static Encoding) -> bool {
     }
 }
 
-/// What to say about bytes that are no text, in a file that begins with `start`.
+/// The error message for bytes that are invalid in `encoding`, in a file that begins with `start`.
 pub(super) fn explain(start: &[u8], encoding: &'static Encoding, syntax: Syntax) -> String {
     let cause = format!("the text is not {}", encoding.name());
-    // The mark outranks the option.
+    // A byte order mark overrides the encoding option, so suggesting that option would not help.
     if Encoding::for_bom(start).is_some() {
         return format!("{cause}, which its byte order mark announces; save the file as UTF-8");
     }
@@ -50,7 +50,7 @@ pub(super) fn decode<'a>(
     if encoding == UTF_8 {
         return Cow::Borrowed(raw);
     }
-    // A byte gives at most three, and the decoder wants room for one more character.
+    // One byte decodes to at most three, and the decoder needs space for one more character.
     let mut text = vec![0; 3 * raw.len() + 8];
     let mut decoder = encoding.new_decoder_without_bom_handling();
     let mut done = 0;
@@ -83,7 +83,8 @@ impl<'a> Offsets<'a> {
         Self { raw, text, encoding, text_at: 0, line_start: 0 }
     }
 
-    /// `at` starts or ends a line, and is not below an earlier one.
+    /// Maps the offset `at` in the text to the file. It must start or end a line, and must not be
+    /// below that of an earlier call.
     pub(super) fn raw(&mut self, at: usize) -> usize {
         if self.encoding == UTF_8 {
             return at;

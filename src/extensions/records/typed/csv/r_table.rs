@@ -20,7 +20,8 @@ pub(super) enum Detection {
     Other,
 }
 
-/// `given` is the delimiter, if it is known.
+/// Detects whether the text from `start` on is such a table. `given` is the delimiter, if it is
+/// known.
 pub(super) fn recognise(
     text: &[u8],
     start: usize,

@@ -12,13 +12,14 @@ pub(super) struct Rows<'a> {
     has_no_quoting: bool,
     escapes_only_quotes: bool,
     is_last: bool,
-    /// Of the last row.
+    /// The cells of the row that was read last.
     pub(super) cells: ByteRecord,
-    /// The end of the rows so far, with the empty ones.
+    /// The offset after all rows read so far, including empty ones.
     pub(super) end: usize,
 }
 
-/// The `csv` crate reads any quoting, and would join rows or drop quotes without a word.
+/// Whether a row's quotes are well-formed. The `csv` crate accepts any quoting, and would silently
+/// join rows or drop quotes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quoting {
     Valid,
@@ -31,7 +32,8 @@ impl<'a> Rows<'a> {
     /// `text` starts at a row. Unless it `is_last`, a row without its line end is left out.
     pub(super) fn new(text: &'a [u8], delimiter: u8, options: &Options, is_last: bool) -> Self {
         let Options { has_backslashes, has_no_quoting, .. } = *options;
-        // After a line end, the reader keeps a byte order mark wherever the piece starts.
+        // The leading line end stops the reader from dropping a byte order mark at the start of the
+        // piece.
         let input = std::io::Read::chain(&b"\n"[..], text);
         let reader = ReaderBuilder::new()
             .has_headers(false)
@@ -92,7 +94,7 @@ impl<'a> Rows<'a> {
         Some((end, line_end, quoting(raw, self.delimiter, self.has_backslashes)))
     }
 
-    /// The same for R's tables, in which the `csv` crate would drop the backslash of `"C:\dir"`.
+    /// As `split`, for R's tables, in which the `csv` crate would drop the backslash of `"C:\dir"`.
     fn split_with_escaped_quotes(&mut self) -> Option<(usize, usize, Quoting)> {
         let mut rest = &self.text[self.end..];
         rest.first()?;
@@ -126,7 +128,8 @@ impl<'a> Rows<'a> {
         Some((self.text.len() - rest.len(), line_end, quoting))
     }
 
-    /// The same for the text format of PostgreSQL and MySQL, which the `csv` crate does not read.
+    /// As `split`, for the text format of PostgreSQL and MySQL, which the `csv` crate does not
+    /// read.
     fn split_unquoted(&mut self) -> Option<(usize, usize, Quoting)> {
         let mut bytes = self.text[self.end..].iter();
         let mut cell = Vec::new();
@@ -137,7 +140,7 @@ impl<'a> Rows<'a> {
                 None => break 0,
                 Some(b'\r' | b'\n') => break 1,
                 Some(b'\\') if self.has_backslashes => match bytes.next().copied() {
-                    // The marker of null stays, for the option that names it.
+                    // `\N` stays as it is, so that the option for null markers can match it.
                     Some(b'N') => cell.extend(b"\\N"),
                     Some(letter) => {
                         let index = b"0btnvfrZ".iter().position(|escape| *escape == letter);

@@ -1,9 +1,9 @@
-//! The first rows of a file, from which its layout is told.
+//! The first rows of a file, from which its delimiter and header are detected.
 
 use super::rows::{Quoting, Rows};
 use super::{Options, line_ends};
 
-/// Rows among which a header is suggested, if the first is none.
+/// The rows in a sample. If the first is not a header, one is suggested from among the others.
 const SAMPLE_ROWS: usize = 20;
 
 /// The first rows, as one delimiter splits them.
@@ -11,7 +11,8 @@ pub(super) struct Sample {
     pub(super) delimiter: u8,
     pub(super) rows: Vec<Row>,
     pub(super) escapes_only_quotes: bool,
-    /// Whether the file's header leaves out the row names. The first row then has an empty cell for them.
+    /// Whether the file's header leaves out the row names. The first row then has an empty cell for
+    /// them.
     pub(super) omits_row_names: bool,
 }
 
@@ -25,10 +26,12 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// The number of cells that are not blank.
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
 
+    /// Whether any cell looks like data rather than a column's name.
     pub(super) fn has_value(&self) -> bool {
         self.cells.iter().any(|cell| is_value(cell))
     }

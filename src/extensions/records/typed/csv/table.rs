@@ -11,7 +11,7 @@ use purlin_schema::DecimalMark;
 
 const BUFFER_BYTES: usize = 8 * 1024;
 
-/// The most that JSON makes of one byte, as in `\u001b`.
+/// The most bytes that JSON's escaping turns one byte into, as in `\u001b`.
 const ESCAPE_BYTES: usize = 6;
 
 /// The most that a conversion adds to a cell, with its quotes and its comma.
@@ -25,7 +25,7 @@ pub struct Row {
 
 /// Why a row or a header cannot be read.
 pub(super) enum Fault {
-    /// It is in another encoding.
+    /// The bytes are not valid in the encoding that the file is read with.
     NotText,
     Other(String),
 }
@@ -38,10 +38,10 @@ impl Fault {
 
 /// What becomes of a column's cells.
 pub(super) enum Column {
-    /// With its name as it precedes a value in JSON.
+    /// The cells are kept. The string is the column's name as a JSON key, with its colon.
     Kept(String),
     Skipped,
-    /// Its cells must be empty.
+    /// The header gives the column no name, so its cells must be empty.
     Unnamed,
 }
 
@@ -149,7 +149,8 @@ impl Table {
         Err(if str::from_utf8(raw).is_ok() { Fault::Other(cause) } else { Fault::NotText })
     }
 
-    /// Leaves the JSON empty if it is certain to have less than `bytes_min`.
+    /// Checks a row and converts it to JSON. The JSON stays empty if it would certainly be shorter
+    /// than `bytes_min`.
     pub(super) fn row(
         &self,
         raw: &[u8],
@@ -163,14 +164,15 @@ impl Table {
         let text = str::from_utf8(cells.as_slice()).map_err(|_| Fault::NotText)?;
         let cell =
             |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
-        // A number in a string keeps its text, but an encoder has to choose one reading.
+        // An ambiguous number is an error here, because an encoder has to choose one reading. As a
+        // string, it would keep its text.
         if options.is_typed_later
             && let Some(warning) = self.number_warning(cells, options)
         {
             return Err(Fault::Other(warning));
         }
         let format = &options.format;
-        // Where only some cells have quotes, those are text, as R's "NA" for Namibia is.
+        // If only some cells are quoted, a quoted null marker is text, like R's "NA" for Namibia.
         let is_null = |index: usize, cell: &str| {
             format.is_null(cell) && {
                 let quoted =
@@ -189,7 +191,7 @@ impl Table {
         if is_wanted && json.capacity() < bytes {
             *json = BytesMut::with_capacity(bytes.max(BUFFER_BYTES));
         }
-        // Without an early exit, so that it is vectorised.
+        // The scan has no early exit, so that it is vectorised.
         let has_escapes = is_wanted
             && text.bytes().fold(false, |found, byte| {
                 found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
@@ -237,7 +239,7 @@ impl Table {
             && matches!(count(), Some(b"row" | b"rows"))
     }
 
-    /// Databases double each backslash in their files with tabs.
+    /// Warns of doubled backslashes in a tab-separated file, which databases write as escapes.
     pub(super) fn escapes_warning(&self, raw: &[u8], options: &Options) -> Option<String> {
         let is_suspicious = self.header.delimiter == b'\t'
             && !options.has_backslashes
@@ -246,7 +248,8 @@ impl Table {
             .then(|| format!("its doubled backslashes are kept; {}", advise_escapes(options)))
     }
 
-    /// Many files with tabs do not quote, so two stray quotes may have joined the rows between them.
+    /// Warns of a quoted cell that seems to hold rows. Many tab-separated files do not quote, so
+    /// two stray quotes may have joined the rows between them.
     pub(super) fn quotes_warning(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         let has_rows = |cell: &[u8]| {
             memchr::memchr2(b'\r', b'\n', cell)
@@ -262,7 +265,8 @@ impl Table {
         })
     }
 
-    /// Where semicolons part the cells, a point usually separates thousands.
+    /// Warns of a number such as 1.234 in a file with semicolons, where a point usually separates
+    /// thousands.
     pub(super) fn number_warning(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         if self.header.delimiter != b';' || options.format.decimal_mark.is_some() {
             return None;

@@ -13,14 +13,14 @@ use purlin_client_core::consumer::ConsumerRecord;
 use std::cell::Cell;
 use std::cmp::Ordering;
 
-/// Work of a shortcut, as scans of the whole record.
+/// The most work that a shortcut may do, counted in scans of the whole record.
 const SHORTCUT_SCANS_MAX: usize = 128;
-/// Bytes that one of its steps counts for, besides those that it scans.
+/// The bytes that each evaluation step is charged, besides those that it scans.
 const SHORTCUT_STEP_BYTES: usize = 32;
-/// Steps that it has on the stack.
+/// The deepest nesting of evaluation steps, which bounds the stack.
 const SHORTCUT_DEPTH_MAX: usize = 96;
 
-/// Takes each result.
+/// A callback that receives each result of an expression.
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
 
 pub(super) struct Evaluation<'a> {
@@ -57,7 +57,7 @@ impl<'a> Evaluation<'a> {
             })
     }
 
-    /// For an equality, any order but `Equal` means unequal.
+    /// Orders two values. With `is_equality`, any order but `Equal` only means unequal.
     fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
         use Value::{Declared, Float, Integer, Text};
         // Rounding keeps the order, but can make two numbers equal.
@@ -142,7 +142,8 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// Leaves operands with several results to jq, so that a long chain needs no recursion.
+    /// Evaluates a chain of `and` or `or`. Operands with several results are left to jq, so that a
+    /// long chain needs no recursion.
     fn logic(
         &self,
         stop: bool,
@@ -164,7 +165,7 @@ impl<'a> Evaluation<'a> {
         emit(Value::Bool(!stop))
     }
 
-    /// The expressions that contain no others.
+    /// Evaluates an expression that contains no other.
     fn apply(&self, expression: &Expression, input: Value<'_>, emit: Emit<'_>) -> Option<()> {
         use Expression as E;
         match (expression, input) {
@@ -251,12 +252,13 @@ impl<'a> Evaluation<'a> {
             }
             (Step::Name(_) | Step::Index(_), Value::Null) => self.walk(rest, input, emit),
             (_, Value::Declared(_)) => None,
-            // The step fails, unless it is on an object.
+            // On a value other than an object, the step is an error, which `?` suppresses. Anything
+            // else is left to jq.
             _ => (*is_optional && input.kind() != Kind::Object).then_some(()),
         })
     }
 
-    /// A key, value or header, which is a string unless it is JSON.
+    /// Follows `steps` into a key, value or header, which is a string unless it is JSON.
     fn walk_field(
         &self,
         steps: &[(Step, bool)],
@@ -277,7 +279,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// A valid JSON value, or a missing one.
+    /// Follows `steps` into a valid JSON value. A missing one counts as null.
     fn walk_json(&self, steps: &[(Step, bool)], text: Option<&[u8]>, emit: Emit<'_>) -> Option<()> {
         let text = text.unwrap_or(b"null");
         let unescaped: String;

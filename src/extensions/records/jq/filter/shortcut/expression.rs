@@ -7,17 +7,19 @@ use jaq_core::ops::{Cmp, Math};
 use jaq_core::path::{Opt, Part};
 use serde::{Deserialize, Serialize};
 
-/// Nesting of its expression. Each level takes up to four of the 128 that serde_json parses.
+/// The deepest nesting of a shortcut's expression. It is sent as JSON, where each level takes up to
+/// four of the 128 that serde_json parses.
 const SHORTCUT_NESTING_MAX: usize = 24;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Expression {
-    /// Only jq can evaluate it. A record that does not get here can still be rejected.
+    /// A term that only jq can evaluate. A record whose evaluation never reaches it can still be
+    /// rejected.
     Unknown,
     Null,
     Bool(bool),
     Integer(i64),
-    /// Its bits, since JSON might round it.
+    /// A double as its bits, because sending it as a JSON number might round it.
     Float(u64),
     Text(String),
     /// Each step, and whether `?` follows it.
@@ -36,10 +38,10 @@ pub(super) enum Expression {
         results: Box<Self>,
     },
     If(Box<[Self; 3]>),
-    /// With its results for less, equal and greater.
+    /// A comparison of two operands, with its results for less, equal and greater.
     Compare(Box<[Self; 2]>, [bool; 3]),
     Calculate(Box<[Self; 2]>, Arithmetic),
-    /// Whether a string has one of these.
+    /// Tests whether a string matches any of these needles.
     Find(Vec<Needle>),
     Has(String),
     Only(Kind),
@@ -222,8 +224,8 @@ fn constant(term: &Term<&str>) -> Option<String> {
     parts.iter().map(text).collect()
 }
 
-/// A regular expression that is only a choice of words, such as `^a|b\.c$`. Any other may be too slow
-/// to run outside the jq process.
+/// Parses a regular expression that is only a choice of words, such as `^a|b\.c$`. Any other may be
+/// too slow to run outside the jq process.
 fn needles(pattern: &str) -> Option<Vec<Needle>> {
     let needle = |choice: &str| {
         let text = choice.strip_prefix('^').unwrap_or(choice);

@@ -1,8 +1,8 @@
 //! Rejects records without running jq.
 //!
-//! jaq spends most of its time building values. A shortcut evaluates the common part of the language
-//! on the record's own bytes, and rejects a record only where jq would not match it, fail on it or
-//! warn of it. All other records go to jq, so only jq ever reports anything.
+//! jaq spends most of its time building values. A shortcut evaluates the common part of the
+//! language on the record's own bytes, and rejects a record only where jq would not match it, fail
+//! on it or warn of it. All other records go to jq, so only jq ever reports anything.
 
 mod evaluate;
 mod expression;
@@ -18,14 +18,16 @@ use purlin_client_core::consumer::ConsumerRecord;
 use serde::{Deserialize, Serialize};
 use value::Value;
 
-/// Bytes of the largest record that a shortcut rejects. On a larger one, jq might exceed its limits.
+/// Bytes of the largest record that a shortcut rejects. On a larger one, jq might exceed its
+/// limits.
 const SHORTCUT_RECORD_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Shortcut(Expression);
 
 impl Shortcut {
-    /// Parses without a limit on recursion, so it runs in the jq process.
+    /// Builds the shortcut for a filter. Parsing has no limit on recursion, so this must run in the
+    /// jq process.
     pub(super) fn of(code: &str) -> Option<Self> {
         let term = jaq_core::load::parse(code, |parser| parser.term())?;
         Expression::of(&term, 0).map(Self)

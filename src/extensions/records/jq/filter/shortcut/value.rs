@@ -9,20 +9,20 @@ pub(super) enum Value<'a> {
     Null,
     Bool(bool),
     Integer(i64),
-    /// Finite.
+    /// A double, which is always finite.
     Float(f64),
-    /// Unescaped.
+    /// A string, with its escapes resolved.
     Text(&'a [u8]),
     /// The printed form of a field that its schema declares numeric.
     Declared(&'a [u8]),
-    /// Valid JSON, like `Object`.
+    /// The valid JSON text of an array. `Object` holds the same for an object.
     Array(&'a [u8]),
     Object(&'a [u8]),
     Record,
     Headers,
 }
 
-/// In jq's order.
+/// The types of values, in the order in which jq sorts them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Kind {
     Null,
