@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 type Entries = Vec<(String, String)>;
 
-/// The settings as a file that means the same in any working directory.
+/// Renders the settings as a file. Paths become absolute, so that it works in any directory.
 pub fn render(mut entries: Entries) -> Result<Zeroizing<String>, Failure> {
     for (key, value) in &mut entries {
         if let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) {
@@ -65,7 +65,7 @@ pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries
         cluster.options().bootstrap.iter().map(Address::to_string).collect();
     let addresses = addresses.join(",");
     let protocol = if protocol.ends_with("SSL") { "SASL_SSL" } else { "SASL_PLAINTEXT" };
-    // Never this command's own certificate or login.
+    // Only the trust settings are copied, never this command's own certificate or login.
     let trust =
         own().filter(|(key, _)| key.starts_with("ssl.ca.") || key.starts_with("ssl.endpoint."));
     let login =
@@ -75,7 +75,8 @@ pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries
     Ok(entries.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
 }
 
-/// Creates a file that only its owner can read. An existing one may hold the only copy of a password.
+/// Creates a file that only its owner can read. An existing file is not replaced, because it may
+/// hold the only copy of a password.
 pub fn create(path: &Path, text: &str) -> Result<(), Failure> {
     let failed = |error| format!("cannot create {}: {error}", path.display());
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path);

@@ -13,7 +13,7 @@ const REGISTRY_URL: &str = "schema.registry.url";
 const CLIENT_ID: &str = "client.id";
 const REQUEST_TIMEOUT: &str = "request.timeout.ms";
 
-/// Variables that override the file, with their keys.
+/// The environment variables that override the file, each with the setting that it replaces.
 const VARIABLES: [(&str, &str); 2] =
     [("PURLIN_SASL_USERNAME", "sasl.username"), ("PURLIN_SASL_PASSWORD", "sasl.password")];
 
@@ -29,7 +29,7 @@ pub struct CommandConfig {
     pub client_setting: Vec<String>,
 }
 
-/// `-X` may hold a password.
+/// Omits the `-X` settings, because they may hold a password.
 impl std::fmt::Debug for CommandConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CommandConfig").field("file", &self.command_config).finish_non_exhaustive()
@@ -40,7 +40,7 @@ impl std::fmt::Debug for CommandConfig {
 #[derive(Debug, Clone)]
 pub struct ClientSettings {
     pub security: Security,
-    /// Those that are not about security, in order.
+    /// The settings that are not about security, in the order given.
     pub others: Vec<(String, String)>,
 }
 
@@ -48,11 +48,12 @@ pub struct ClientSettings {
 pub struct Given {
     file: Vec<(String, String)>,
     flags: Vec<(String, String)>,
-    /// The variable that named the file.
+    /// The environment variable that named the file, unless a flag did.
     variable: Option<String>,
 }
 
 impl CommandConfig {
+    /// The settings file, if it was named on the command line and not by a variable.
     pub(super) fn typed_file(&self) -> Option<String> {
         Some(self.command_config.as_ref()?.typed()?.display().to_string())
     }
@@ -95,12 +96,13 @@ impl Given {
         sourced(&self.flags, None).or_else(|| sourced(&self.file, self.variable.clone()))
     }
 
-    /// The file's settings, if a variable named it, and that variable.
+    /// The environment variable that named the file, and the file's settings. `None` if no variable
+    /// named it.
     pub(super) fn exported(&self) -> Option<(&str, &[(String, String)])> {
         Some((self.variable.as_deref()?, &self.file))
     }
 
-    /// The variables of a login that take effect, each with whether it replaces a different value.
+    /// The login variables that take effect, each with whether it replaces a different login.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
         let active = self.login().filter(|(_, key, _)| last(&self.flags, &[key]).is_none());
         let has_jaas = last(&self.file, &["sasl.jaas.config"]).is_some();
@@ -119,7 +121,8 @@ impl Given {
             .collect()
     }
 
-    /// Name, key and value of each variable. They must not affect a command that reaches a plaintext cluster.
+    /// The name, setting key and value of each login variable that is set. They are ignored unless
+    /// `security.protocol` is given, so that they do not affect a command for a plaintext cluster.
     fn login(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
         let is_secure =
             self.file.iter().chain(&self.flags).any(|(key, _)| key == "security.protocol");
@@ -132,8 +135,9 @@ impl Given {
         })
     }
 
-    /// Puts a context's settings first. A file's login replaces the context's whole, so that one
-    /// user's password is never sent with another's certificate.
+    /// Adds a context's settings with the lowest precedence. If the file has security settings,
+    /// they replace all of the context's, so that one user's password is never sent with another's
+    /// certificate.
     pub(super) fn inherit(&mut self, mut context: Vec<(String, String)>) {
         if self.file.iter().any(|(key, _)| Security::is_key(key)) {
             context.retain(|(key, _)| !Security::is_key(key));
@@ -145,7 +149,8 @@ impl Given {
         self.file.splice(..0, context);
     }
 
-    /// The file, then the variables, then `-X`; the last value of a key counts.
+    /// Lists the settings of the file, the variables and `-X`, in that order. The last value of a
+    /// key wins.
     pub(super) fn merged(self) -> Vec<(String, String)> {
         let login = self.login().map(|(_, key, value)| (key.to_owned(), value));
         self.file.into_iter().chain(login).chain(self.flags).collect()

@@ -16,7 +16,8 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long a silent bootstrap address delays a command, and a destructive one.
+/// How long the check for addresses of other clusters waits for a response. A destructive command
+/// waits longer.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_millis(250);
 const FOREIGN_CHECK_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
@@ -70,13 +71,14 @@ impl ClusterArgs {
         self.connect.cluster().await.map(Admin::new)
     }
 
+    /// Connects for a destructive change, with the checks of `Connect::cluster_to_change`.
     pub async fn admin_to_change(&self) -> Result<Admin, Failure> {
         self.connect.cluster_to_change().await.map(Admin::new)
     }
 }
 
 impl Connect {
-    /// Reaches the cluster, and warns if the bootstrap list names others too.
+    /// Connects to the cluster, and warns if the bootstrap list also names other clusters.
     pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.first_cluster().await?;
         if let Some(found) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await {
@@ -90,7 +92,7 @@ impl Connect {
         let context = self.loaded()?.selection.context.as_deref();
         Cluster::connect_with(self.options()?, self.security()?).await.map_err(
             |error| match error {
-                // The flags were valid; the broker did not agree with them.
+                // This is no usage error: the settings are valid, but the broker rejected them.
                 Error::Settings(cause) => Failure::new(
                     cause,
                     "--command-config FILE, with the cluster's TLS and SASL settings",
@@ -146,7 +148,8 @@ impl Connect {
         printable(&flags).to_string()
     }
 
-    /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.
+    /// Handles a variable that replaces a context's schema registry. That is an error if the user
+    /// named the context, and a warning if it is only the current one.
     pub(super) fn check_registry_override(&self, variable: &str) -> Result<(), Failure> {
         match &self.loaded()?.selection {
             Selection { context: Some(name), is_requested: true, .. } => {
@@ -160,7 +163,7 @@ impl Connect {
         Ok(())
     }
 
-    /// Acts like a last `-X`. Call it before the settings are first used.
+    /// Adds a setting as if it were the last `-X`. Call it before the settings are first used.
     pub fn add_setting(&mut self, key: &str, value: &str) {
         self.config.client_setting.push(format!("{key}={value}"));
     }
@@ -201,7 +204,7 @@ impl Connect {
         Ok(own.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 
-    /// How to reach it, for whoever needs several clients.
+    /// The connection options, for a caller that creates several clients.
     pub fn options(&self) -> Result<ClusterOptions, Failure> {
         let settings = &self.loaded()?.settings;
         let bootstrap = Address::parse_list(self.addresses()?)
@@ -230,7 +233,7 @@ pub fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T
     block_on_boxed(Box::pin(future))
 }
 
-/// Compiled once for each kind of output, and not for each command.
+/// Takes a boxed future, so that it is compiled once per result type and not once per command.
 fn block_on_boxed<T>(
     future: futures::future::LocalBoxFuture<'_, Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -240,7 +243,7 @@ fn block_on_boxed<T>(
         .enable_all()
         .build()?;
     let result = runtime.block_on(future);
-    // A task that is stuck in a read of stdin must not hold the end up.
+    // A task that is blocked on stdin must not delay the exit.
     runtime.shutdown_background();
     result
 }

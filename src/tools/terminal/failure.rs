@@ -10,19 +10,19 @@ use purlin_records::spelling::did_you_mean;
 use purlin_settings::config;
 use std::io::{self, Write as _};
 
-/// Why a command did not do what was asked.
+/// Why a command failed.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub enum Failure {
-    /// It was used wrongly: exit code 2.
+    /// The command was used wrongly: exit code 2.
     Usage(String),
-    /// It went wrong: exit code 1.
+    /// The operation failed: exit code 1.
     Failed {
         /// The cause.
         cause: String,
         /// What to try next.
         next: Option<String>,
     },
-    /// Whoever read the output has seen enough: no failure at all.
+    /// The reader of the output closed the pipe, as `head` does: exit code 0.
     ClosedPipe,
 }
 
@@ -32,13 +32,14 @@ impl Failure {
         Self::Failed { cause: cause.into(), next: Some(next.into()) }
     }
 
-    /// A failure that says all by itself.
+    /// A failure without a next step.
     pub fn plain(cause: impl Into<String>) -> Self {
         Self::Failed { cause: cause.into(), next: None }
     }
 
-    /// What a change of the cluster failed with. When its outcome is unknown, it may still be made:
-    /// a broker that was asked may hand it on later. `look` is the command that shows it.
+    /// Converts the error of a request that changes the cluster. If its outcome is unknown, a
+    /// broker may still forward it later. `look` is the command that shows whether the change was
+    /// made.
     pub fn of_change(error: Error, look: &str) -> Self {
         if !error.is_outcome_unknown() {
             return error.into();
@@ -59,7 +60,7 @@ impl Failure {
         }
     }
 
-    /// A saved context names a cluster that exists, so the advice must not be to create one.
+    /// Replaces the advice to create a cluster if a context is in use, since its cluster exists.
     pub(super) fn in_context(self, context: Option<&str>) -> Self {
         match (self, context) {
             (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_YET => {
@@ -75,7 +76,8 @@ impl Failure {
         }
     }
 
-    /// Names the `flags` that chose the cluster, if the advice has a command without them.
+    /// Appends the `flags` that chose the cluster, if the message suggests a `purlin mirror`
+    /// command without them.
     pub fn on_cluster(mut self, flags: &str) -> Self {
         if let Self::Failed { cause, next } = &mut self {
             let last = next.as_mut().unwrap_or(cause);
@@ -86,12 +88,12 @@ impl Failure {
         self
     }
 
-    /// Tells it on stderr. If even that is gone, the exit code has to do.
+    /// Prints the failure on stderr. Write errors are ignored, which leaves only the exit code.
     pub fn report(&self) {
         self.report_to(&mut io::stderr().lock());
     }
 
-    /// Tells it on `out`.
+    /// Prints the failure on `out`.
     pub fn report_to(&self, out: &mut dyn io::Write) {
         let _ = match self {
             Self::Usage(cause) | Self::Failed { cause, next: None } => {
@@ -110,8 +112,8 @@ pub fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "warning: {}", escaped(text));
 }
 
-/// Messages quote names that clients chose. Later lines are indented, so that a name with a
-/// newline cannot pass for another message.
+/// Escapes control characters, because messages quote names that clients chose. Later lines are
+/// indented, so that a name with a newline cannot pass for another message.
 fn escaped(message: &str) -> String {
     message.split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
 }

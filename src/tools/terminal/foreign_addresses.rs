@@ -1,7 +1,7 @@
 //! Finds bootstrap addresses that lead to another cluster than the one that was reached.
 //!
 //! A client uses the first address that responds, so such a list works until that node is down.
-//! Addresses that the cluster advertises are not asked, and silence is no conflict.
+//! Addresses that the cluster advertises are not probed, and one that does not respond is ignored.
 
 use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
@@ -10,7 +10,7 @@ use purlin_client_core::connection::Connection;
 use purlin_client_core::{Address, Cluster, Error};
 use std::time::Duration;
 
-/// What resolves the conflict.
+/// The advice for a bootstrap list that names several clusters.
 pub const ADVICE: &str = "list the nodes of one cluster only; to make one cluster of them, \
     keep one, and on each other machine stop the node, empty its data directory, which deletes its \
     records, and run purlin node join --seed HOST:PORT with the rpc address of a node that you kept";
@@ -19,11 +19,13 @@ pub const ADVICE: &str = "list the nodes of one cluster only; to make one cluste
 pub struct ForeignAddresses {
     /// Names each address and its cluster.
     pub cause: String,
-    /// Whether one gave another cluster id. A secure cluster only rejects our CA or login.
+    /// Whether an address reported another cluster id. If it only rejected this client's CA or
+    /// login, the conflict is merely suspected.
     pub(super) is_proven: bool,
 }
 
-/// Asks the doubtful addresses at once, each for at most `within`.
+/// Probes, in parallel, the bootstrap addresses that the cluster does not advertise, each for at
+/// most `within`.
 pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresses> {
     let listed = &cluster.options().bootstrap;
     if listed.len() < 2 {
@@ -51,7 +53,8 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
                 is_proven = true;
                 others.push(format!("{address} is in cluster {id}"));
             }
-            // With a node for each address, it may be a name that a member's certificate lacks.
+            // If the cluster has as many nodes as the list has addresses, a rejection may only mean
+            // that a member's certificate lacks this name.
             Some(Err(error)) if is_rejection(&error) && known.brokers.len() < listed.len() => {
                 others.push(format!("{address} does not share its CA or login ({error})"));
             }

@@ -1,5 +1,5 @@
-//! Interrupts (SIGINT, SIGTERM) as something to wait for: the first asks for an orderly end, the
-//! second for any end.
+//! Lets a command wait for SIGINT and SIGTERM. The first interrupt asks for an orderly exit, and
+//! the second for an immediate one.
 
 use super::failure::Failure;
 use purlin_base::env::spawn;
@@ -8,8 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Interrupts that follow one another so quickly are one: `timeout` sends its signal to the process
-/// and to the group that the process is in.
+/// Interrupts this close together count as one, because `timeout` sends its signal both to the
+/// process and to its process group.
 const SAME_WITHIN: Duration = Duration::from_millis(200);
 
 /// Counts interrupts.
@@ -17,7 +17,7 @@ const SAME_WITHIN: Duration = Duration::from_millis(200);
 pub struct Interrupts(watch::Receiver<u32>);
 
 impl Interrupts {
-    /// Takes interrupts over from the system, which would end the process at the first.
+    /// Installs the signal handlers, so that an interrupt no longer ends the process.
     pub fn listen() -> Result<Self, Failure> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -39,7 +39,7 @@ impl Interrupts {
         Ok(Self(receiver))
     }
 
-    /// Does something once, at the first.
+    /// Calls `act` once, at the first interrupt.
     pub fn at_first(&self, act: impl FnOnce() + Send + 'static) {
         let mut interrupts = self.clone();
         drop(spawn::spawn("first interrupt", async move {
@@ -48,10 +48,10 @@ impl Interrupts {
         }));
     }
 
-    /// Waits until so many interrupts came; a count that was reached before is there at once.
+    /// Waits until `count` interrupts have arrived. Returns at once if they already have.
     pub async fn wait(&mut self, count: u32) {
         if self.0.wait_for(|seen| *seen >= count).await.is_err() {
-            // The listener is gone with its runtime: none will come.
+            // The listening task ended with its runtime, so no more interrupts will arrive.
             std::future::pending::<()>().await;
         }
     }

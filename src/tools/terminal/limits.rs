@@ -1,9 +1,10 @@
 //! The limits that this crate uses.
 
-/// Such handovers that may wait.
+/// The most chunks of records that may queue between the reader of `purlin produce` and its
+/// producer or checking threads.
 pub const CLI_HANDOVERS_MAX: usize = 4;
 
-/// Bytes of a record from a pipe, above which `purlin produce` asks for the topic's limit first.
+/// The record size above which `purlin produce` fetches the topic's size limit before sending.
 pub const CLI_LARGE_RECORD_BYTES: usize = 64 * 1024;
 
 /// Write buffer of `purlin consume`.

@@ -51,7 +51,7 @@ impl Output {
         if self.format == Format::Table { self.one(&(), |()| text()) } else { self.rows(&[], rows) }
     }
 
-    /// Prints several things: for people, the `text` of each, with an empty line between them.
+    /// Prints several items: as JSON, or as the `text` of each with an empty line between them.
     pub fn each<T: Serialize>(
         &self,
         things: &[T],
@@ -78,7 +78,7 @@ impl Output {
         }
     }
 
-    /// Prints the rows of the steps as JSON; people have seen them already.
+    /// Prints the rows of the steps if the output is JSON. Otherwise `step` has already shown them.
     pub fn steps<T: Serialize>(&self, rows: &[T]) -> Result<(), Failure> {
         self.list(rows, || Ok(String::new()))
     }
@@ -105,7 +105,8 @@ fn print(text: &str) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// A JSON document with its newline. JSON itself escapes only the controls below U+0020.
+/// Escapes unprintable characters in a JSON document, and appends a newline. JSON itself escapes
+/// only the controls below U+0020.
 fn json(document: serde_json::Result<String>) -> Result<String, Failure> {
     let mut text = String::new();
     for character in document.map_err(io::Error::from)?.chars() {
@@ -124,7 +125,8 @@ pub fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String, Failu
     table_of_values(columns, &mut rows.iter().map(serde_json::to_value))
 }
 
-/// Not generic, so that it is compiled once. A column such as `age` shows the key `age_ms` with a unit.
+/// Builds the table. It is not generic, so that it is compiled once. A column such as `age` shows
+/// the key `age_ms` with a unit.
 fn table_of_values(
     columns: &[&str],
     rows: &mut dyn Iterator<Item = serde_json::Result<serde_json::Value>>,

@@ -1,11 +1,11 @@
-//! How far long work is: a line that changes, on a terminal only, and lines for whoever watches.
+//! Progress reports on stderr: a status line that is redrawn on a terminal, and plain notes.
 
 use super::text::bytes_for_people;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// How often the line is drawn anew.
+/// How often the status line is redrawn.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a bucket may be silent before a command says so, and then between reminders.
@@ -33,7 +33,7 @@ pub async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
     }
 }
 
-/// Counts records and bytes, and shows them if somebody looks.
+/// Counts records and bytes, and shows the totals in a status line.
 #[derive(Debug)]
 pub struct Progress {
     pub line: StatusLine,
@@ -44,7 +44,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Shown when `wanted` and stderr is a terminal.
+    /// Starts counting. The status line is shown only if `wanted` is set and stderr is a terminal.
     pub fn new(wanted: bool) -> Self {
         let line = if wanted { StatusLine::new() } else { StatusLine(None) };
         let now = Instant::now();
@@ -60,7 +60,7 @@ impl Progress {
         }
     }
 
-    /// `12 records, 1.2 kB in 0.3 s (40 records/s, 4.0 kB/s)`.
+    /// Formats the totals, as in `12 records, 1.2 kB in 0.3 s (40 records/s, 4.0 kB/s)`.
     pub fn text(&self) -> String {
         let seconds = self.begun.elapsed().as_secs_f64().max(0.001);
         let plural = if self.records == 1 { "" } else { "s" };
@@ -74,7 +74,7 @@ impl Progress {
     }
 }
 
-/// One line about work that goes on elsewhere: on a terminal only.
+/// A line on stderr that is redrawn in place to show progress.
 #[derive(Debug)]
 pub struct StatusLine(Option<ProgressBar>);
 
@@ -85,7 +85,7 @@ impl Default for StatusLine {
 }
 
 impl StatusLine {
-    /// Shown when stderr is a terminal.
+    /// Creates a line that is shown only if stderr is a terminal.
     pub fn new() -> Self {
         Self(std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
@@ -111,7 +111,7 @@ impl StatusLine {
         }
     }
 
-    /// Takes the line away.
+    /// Clears the line.
     pub fn finish(&self) {
         if let Some(bar) = &self.0 {
             bar.finish_and_clear();
@@ -119,8 +119,8 @@ impl StatusLine {
     }
 }
 
-/// A line for whoever watches.
+/// Prints an informational line on stderr.
 pub fn note(text: &str) {
-    // Without a stderr nobody watches.
+    // A closed stderr is no reason to fail the command.
     let _ = writeln!(std::io::stderr(), "{text}");
 }

@@ -19,7 +19,7 @@ pub struct RegistryFlag {
     schema_registry: Option<String>,
 }
 
-/// The URL may hold a password.
+/// Omits the URL, because it may hold a password.
 impl std::fmt::Debug for RegistryFlag {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RegistryFlag").finish_non_exhaustive()
@@ -52,7 +52,7 @@ impl RegistryFlag {
         Ok(is_named.then(|| Registry::outside(&settings)).transpose()?)
     }
 
-    /// For a command that is connected to the cluster anyway.
+    /// Opens the outside registry if one is named, or else that of the connected `cluster`.
     pub async fn open_beside(
         &self,
         connect: &Connect,

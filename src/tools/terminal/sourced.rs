@@ -1,4 +1,5 @@
-//! Flags that can also be variables. A variable may be left over from work on another cluster.
+//! Records whether a flag's value was typed or came from an environment variable, which may be left
+//! over from work on another cluster.
 
 use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;

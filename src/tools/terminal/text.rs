@@ -1,4 +1,4 @@
-//! Small languages of the command line: escapes, points in time, sizes for people.
+//! Text helpers for the command line: plurals, backslash escapes and readable sizes.
 
 /// A count with its noun: `1 node`, `3 nodes`.
 pub fn counted(count: usize, noun: &str) -> String {
@@ -8,7 +8,7 @@ pub fn counted(count: usize, noun: &str) -> String {
 /// Turns `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN` into the bytes they stand for.
 ///
 /// # Errors
-/// Says which escape is not one.
+/// The text has an invalid escape, which the message names.
 pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -20,7 +20,8 @@ pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(out)
 }
 
-/// The byte of one escape, whose backslash was taken; returns what follows it.
+/// Decodes the escape at the start of `text`, which follows a backslash, into `out`. Returns the
+/// rest of the text.
 pub fn unescape_one<'a>(text: &'a str, out: &mut Vec<u8>) -> Result<&'a str, String> {
     let mut characters = text.chars();
     let byte = match characters.next() {

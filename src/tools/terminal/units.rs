@@ -30,7 +30,8 @@ pub fn fractional_seconds(text: &str) -> Result<f64, String> {
         .ok_or_else(|| format!("write seconds, or a duration such as {}", units::DURATION_EXAMPLES))
 }
 
-/// The value of `KEY=VALUE` for a topic or broker config, without its unit.
+/// Converts the value of a topic or broker config from a form with a unit to a plain number. Other
+/// values are returned unchanged.
 pub fn config_value(key: &str, value: &str) -> Result<String, String> {
     units::plain_value(key, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))
 }
@@ -47,7 +48,7 @@ fn within<T: TryFrom<u64>>(
     }
 }
 
-/// The two halves of a flag's `KEY=VALUE`.
+/// Splits a flag's `KEY=VALUE`, and converts the value with `config_value`.
 pub fn pair(flag: &str, text: &str) -> Result<(String, String), Failure> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => {

@@ -161,7 +161,8 @@ fn select(store: &Store, args: &UseArgs) -> Result<(), Failure> {
     args.output.done(&json!({ "context": name }), &text)
 }
 
-/// Shows no secret. A file that cannot be read still has a row, so that it can be deleted.
+/// Describes a context without its secrets. A context whose file cannot be read still has a row, so
+/// that the user can find and delete it.
 fn row(store: &Store, name: &str, is_current: bool) -> Value {
     let settings = store.read(name).unwrap_or_default();
     let value = |key: &str| settings.iter().rfind(|(own, _)| own == key).map(|(_, value)| value);

@@ -22,9 +22,9 @@ pub(crate) struct ContextFlag {
 pub(crate) struct Selection {
     /// The context that the settings build on.
     pub(crate) context: Option<String>,
-    /// Whether the user named it.
+    /// Whether the user named the context, as opposed to using the current one.
     pub(crate) is_requested: bool,
-    /// What variables override, for a destructive command to say.
+    /// Warnings about what environment variables override. A destructive command prints them.
     pub(crate) overrides: Vec<String>,
 }
 
@@ -33,7 +33,8 @@ impl ContextFlag {
         self.context.as_ref()?.typed()
     }
 
-    /// Puts the chosen context's settings under the given ones. `bootstrap` comes from `--bootstrap` or its variable.
+    /// Chooses the context, and adds its settings to `given` with the lowest precedence.
+    /// `bootstrap` comes from `--bootstrap` or its variable.
     pub(crate) fn apply(
         &self,
         bootstrap: Option<&Sourced<String>>,
