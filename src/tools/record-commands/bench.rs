@@ -1,4 +1,4 @@
-//! `purlin bench`: how fast brokers are, and what they take for it.
+//! `purlin bench`: measures the throughput, latency and resource use of brokers.
 
 use super::sending::{AcksName, Codec};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// All numbers, in the directory of the results.
+/// The file in the results directory that holds all measurements.
 const OUTCOME: &str = "outcome.json";
 
-/// The pictures without their page.
+/// The file that holds the report's charts without the HTML page.
 const SHEET: &str = "report.svg";
 
 /// Flags of `bench`.
@@ -170,7 +170,7 @@ impl BenchArgs {
                 compression: self.compression.into(),
                 linger_ms: self.linger,
                 batch_bytes: self.batch_bytes,
-                // At a fixed rate each partition is to have something to acknowledge all along.
+                // At a fixed rate, round robin keeps every partition busy throughout the run.
                 partitioner: if self.spread || self.rate.is_some() {
                     Partitioner::RoundRobin
                 } else {
@@ -194,14 +194,14 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let cluster = args.connect.options()?;
     let security = args.connect.security()?;
     if args.png {
-        // To learn that it is missing before the run, not after it.
+        // This finds a missing converter before the run instead of after it.
         rasterise(&["--version"], Path::new("."))?;
     }
     // Each client takes a connection to each node.
     descriptors::raise_limit();
     let name = || PathBuf::from(format!("bench-{}-{}", SystemClock.now(), std::process::id()));
     let folder = args.dir.clone().unwrap_or_else(name);
-    // Before anything is measured: a result that cannot be kept is no use.
+    // The directory is created first, so that no run ends with results that cannot be saved.
     let made = std::fs::create_dir_all(&folder);
     made.map_err(|error| Failure::plain(format!("--dir {}: {error}", folder.display())))?;
     if folder.join(OUTCOME).exists() {
@@ -219,7 +219,7 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
         }
     });
     if result.is_err() {
-        // Only an empty one can be removed like that.
+        // This removes the directory only if it is empty.
         let _ = std::fs::remove_dir(&folder);
     }
     let report = result?;
@@ -239,7 +239,8 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs librsvg's converter in a directory. Fonts and a rasteriser would be dead weight in every node.
+/// Runs librsvg's converter in a directory. An external tool keeps fonts and a rasteriser out of
+/// the node's binary.
 fn rasterise(words: &[&str], folder: &Path) -> Result<(), Failure> {
     let cause = match Command::new("rsvg-convert").args(words).current_dir(folder).output() {
         Ok(done) if done.status.success() => return Ok(()),

@@ -1,4 +1,4 @@
-//! How records follow one another in a stream of bytes, both ways.
+//! Framing: how records are separated in a byte stream, for both input and output.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use purlin_terminal::failure::Failure;
@@ -24,11 +24,11 @@ pub(crate) enum FramingName {
 /// How records follow one another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// This ends each record.
+    /// Each record ends with these bytes.
     Delimiter(Vec<u8>),
-    /// Value after its length.
+    /// Each value is preceded by its length.
     Length,
-    /// Key after its length, value after its length.
+    /// Each record is a key and a value, both preceded by their lengths.
     KeyedLength,
 }
 
@@ -78,20 +78,20 @@ impl FramingArgs {
     }
 }
 
-/// One framed record: the key where the framing has one.
+/// One record of the stream. It has a key only with `KeyedLength` framing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
 }
 
-/// Cuts a stream into frames. Holds one frame and a read-ahead at most.
+/// Splits a stream into frames. It buffers at most one frame and one read.
 #[derive(Debug)]
 pub(crate) struct Frames<R> {
     from: R,
     framing: Framing,
     buffer: BytesMut,
-    /// Bytes of the buffer that hold no delimiter.
+    /// How many bytes at the start of the buffer are known to hold no delimiter.
     searched: usize,
     may_read: bool,
     ended: bool,
@@ -102,16 +102,16 @@ impl<R: Read> Frames<R> {
         Self { from, framing, buffer: BytesMut::new(), searched: 0, may_read: true, ended: false }
     }
 
-    /// The next frame; nothing at the end.
+    /// Reads the next frame. Returns `None` at the end of the stream.
     ///
     /// # Errors
-    /// Those of the stream; `InvalidData` for a frame that is cut short or too long.
+    /// A read failed, or a frame is truncated or too long (`InvalidData`).
     pub(crate) fn next_frame(&mut self) -> io::Result<Option<Frame>> {
         self.may_read = true;
         self.take_frame()
     }
 
-    /// The next frame if it was read already; nothing if it takes another read, or at the end.
+    /// Returns the next frame if it is already buffered, and otherwise `None`. It never blocks.
     ///
     /// # Errors
     /// Those of [`Self::next_frame`].
@@ -123,7 +123,7 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    /// Takes nothing from the buffer before the whole frame is there.
+    /// Takes one frame from the buffer, and consumes no bytes until the whole frame is there.
     fn take_frame(&mut self) -> io::Result<Option<Frame>> {
         match self.framing.clone() {
             Framing::Delimiter(delimiter) => self.delimited(&delimiter),
@@ -160,13 +160,13 @@ impl<R: Read> Frames<R> {
             if self.fill()? == 0 {
                 let rest = self.buffer.split().freeze();
                 self.searched = 0;
-                // The last record need not be ended.
+                // The last record needs no delimiter.
                 return Ok((!rest.is_empty()).then_some(Frame { key: None, value: Some(rest) }));
             }
         }
     }
 
-    /// Makes sure that the field whose length stands at `at` is in the buffer; says where it ends.
+    /// Buffers the whole field whose length prefix is at `at`, and returns the position of its end.
     fn counted(&mut self, at: usize) -> io::Result<usize> {
         if !self.have(at + 4)? {
             return Err(truncated_error());
@@ -185,13 +185,13 @@ impl<R: Read> Frames<R> {
         Ok(at + 4 + length)
     }
 
-    /// Takes a field that [`Self::counted`] has seen.
+    /// Takes a field that [`Self::counted`] has buffered.
     fn take_counted(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.buffer.get_i32()).ok()?;
         Some(self.buffer.split_to(length).freeze())
     }
 
-    /// Reads until so many bytes are there; false when the stream ends before.
+    /// Reads until the buffer has `count` bytes. Returns false if the stream ends first.
     fn have(&mut self, count: usize) -> io::Result<bool> {
         while self.buffer.len() < count {
             if self.fill()? == 0 {
@@ -249,7 +249,7 @@ fn too_long(length: usize) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Writes a field after its length.
+/// Writes a field, preceded by its length, or -1 for null.
 pub(crate) fn write_counted(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
     let length = match field {
         None => -1,

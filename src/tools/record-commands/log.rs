@@ -1,4 +1,4 @@
-//! `purlin log …`.
+//! `purlin log`: dumps, verifies, repairs and exports the files of a data directory.
 
 mod check;
 mod export;

@@ -1,4 +1,4 @@
-//! Words of the flags that say how records are sent.
+//! The values of the compression and acks flags, which `produce` and `bench` share.
 
 use purlin_base::protocol::records::Compression;
 use purlin_client_core::producer::Acks;

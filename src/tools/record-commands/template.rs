@@ -1,4 +1,4 @@
-//! `consume -f`: a line per record as kcat's users write it.
+//! `consume -f`: prints each record by a format string in kcat's syntax.
 
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_terminal::text::unescape_one;
@@ -32,7 +32,7 @@ impl Template {
     /// Parses a template.
     ///
     /// # Errors
-    /// Says what in it has no meaning.
+    /// The template has an unknown placeholder or escape, which the message names.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();

@@ -26,7 +26,8 @@ impl Decoding {
         })
     }
 
-    /// A part that cannot be decoded stays as it is, so that one bad record stops no reader.
+    /// Decodes the key and the value in place. A part that cannot be decoded stays as it is, so
+    /// that one bad record does not stop the command.
     pub(super) async fn apply(
         &mut self,
         record: &mut ConsumerRecord,
@@ -40,7 +41,8 @@ impl Decoding {
                 Ok(Some(decoded)) => {
                     *part.pick(&mut schemas.key, &mut schemas.value) = Some(decoded.written);
                     decoded.apply(part, record, &mut numbers);
-                    // In a copy of the output, it would describe bytes that are gone.
+                    // The schema header is dropped, because it describes the encoded bytes and
+                    // would be wrong if the output were produced again.
                     record.headers.retain(|header| !part.is_named_by(header));
                 }
                 Err(Error::Invalid(cause)) if self.failed == 0 && !has_failed => {

@@ -1,4 +1,4 @@
-//! `purlin consume`: topics onto stdout.
+//! `purlin consume`: prints the records of topics on stdout.
 
 mod decode;
 mod printer;
@@ -169,10 +169,11 @@ enum CommitWhen {
     Never,
 }
 
-/// How often records are flushed that come without a break, so that a group can take note of them.
+/// How often the output is flushed while records arrive without a pause, so that their offsets can
+/// be committed.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
-/// How often to look whether somebody still reads.
+/// How often to check whether stdout still has a reader.
 const READER_LOOK: Duration = Duration::from_millis(500);
 
 /// How long after an interrupt the last write may take.
@@ -290,7 +291,7 @@ async fn consume(
     let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
     let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
     if let Some((topic, partition, offset)) = sink.unfinished() {
-        // The rest of the batch is for the next reader.
+        // The unprinted rest of the batch must not be committed.
         source.seek(&topic, partition, offset);
     }
     let complete = sink.check_complete();
@@ -302,13 +303,13 @@ async fn consume(
     }
     let closed = source.close(result.is_ok() && written.is_ok(), interrupts).await;
     match result.and(written.map_err(Failure::from)).and(closed) {
-        // A reader that has seen enough may have missed a match too.
+        // A filter failure is reported even after a closed pipe, since a match may be missing.
         Ok(()) | Err(Failure::ClosedPipe) if complete.is_err() => complete,
         outcome => outcome,
     }
 }
 
-/// Prints until an interrupt comes, or the reader goes.
+/// Runs `printing` until it ends, an interrupt arrives, or the reader closes stdout.
 async fn until_stopped(
     printing: impl Future<Output = Result<(), Failure>>,
     interrupts: &mut Interrupts,
@@ -320,13 +321,14 @@ async fn until_stopped(
     }
 }
 
-/// Waits until nobody can read stdout any more: without new records no write would tell, and a group
-/// would go on to give partitions to a member that is of no use.
+/// Waits until stdout has no reader. On an idle topic no write would reveal that, and the group
+/// would keep assigning partitions to a member that cannot print them.
 async fn reader_gone() {
     let stdout = io::stdout();
     loop {
         tokio::time::sleep(READER_LOOK).await;
-        // Asked for or not, an error is reported: of a pipe, that its other end is closed.
+        // `poll` reports errors even with no flags set. On a pipe, an error means that the read end
+        // is closed.
         let mut poll_fds = [PollFd::new(&stdout, PollFlags::empty())];
         let is_reported =
             poll(&mut poll_fds, Some(&Timespec::default())).is_ok_and(|count| count > 0);
@@ -336,7 +338,7 @@ async fn reader_gone() {
     }
 }
 
-/// Ends the process when an interrupt finds it stuck in a pipe that nobody empties.
+/// Exits the process shortly after an interrupt, in case it is blocked writing to a full pipe.
 async fn leave_a_full_pipe(mut interrupts: Interrupts) {
     interrupts.wait(1).await;
     tokio::time::sleep(STUCK_AFTER).await;
@@ -360,13 +362,13 @@ async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> 
         if sink.is_full() {
             break;
         }
-        // Nothing more at hand: whoever reads should see what there is.
+        // Flush when no more records are ready, so that the reader sees them without delay.
         if !source.has_ready() || flushed.elapsed() >= FLUSH_EVERY {
             sink.flush()?;
             source.printed();
             flushed = Instant::now();
         }
-        // Lets an interrupt through between batches that are all at hand.
+        // Yielding lets an interrupt be handled even if the next batch is always ready.
         tokio::task::yield_now().await;
     }
     Ok(())

@@ -16,7 +16,7 @@ pub(super) enum Printer {
 }
 
 impl Printer {
-    /// Writes a record; `null` stands for keys and values that are not there.
+    /// Writes a record. `null` is printed in place of a null key or value.
     pub(super) fn write(
         &mut self,
         record: &ConsumerRecord,
@@ -55,7 +55,7 @@ impl Printer {
         }
     }
 
-    /// What stands after the last record.
+    /// Writes what follows the last record: the end of the JSON list, if there is one.
     pub(super) fn finish(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Self::Json { begun: true } => out.write_all(b"\n]\n"),

@@ -38,12 +38,12 @@ pub(super) struct Queue {
     admin: Admin,
     group: String,
     records_max: usize,
-    /// With `--exit-at-end`, the end of each partition at the start.
+    /// With `--exit-at-end`, the end offset of each partition when the command started.
     ends: Option<Offsets>,
     unconfirmed: Unconfirmed,
 }
 
-/// Records that were printed, but whose accept the broker did not confirm.
+/// Counts the records that were printed, but whose accept the broker did not confirm.
 #[derive(Default)]
 struct Unconfirmed(usize);
 
@@ -88,7 +88,7 @@ async fn seed(
     }
     match admin.seek_share_group(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
-            // Another member that started at the same time may have done it.
+            // Another member that started at the same time may have set the offsets.
             if !keep_new(&mut offsets).await? || starts_there(cluster, group, start).await {
                 return Ok(());
             }
@@ -189,7 +189,8 @@ impl Queue {
     async fn print_all(&mut self, sink: &mut Sink) -> Result<(), Failure> {
         let mut looked = Instant::now();
         while !sink.is_full() {
-            // Each record that is fetched in vain uses up one of its deliveries.
+            // Fetch no more than will be printed, because each fetch raises a record's delivery
+            // count.
             let wanted = usize::try_from(sink.wanted()).unwrap_or(usize::MAX);
             self.consumer.set_records_max(wanted.min(self.records_max));
             let records = self.consumer.poll(POLL).await?;
@@ -215,7 +216,8 @@ impl Queue {
                 }
             }
             self.unconfirmed.add(&self.consumer.commit().await);
-            // While producers go on, no poll may ever be empty.
+            // The end is also checked periodically, because polls may never be empty on a busy
+            // topic.
             if records.is_empty() || looked.elapsed() >= POLL {
                 if self.is_at_end().await? {
                     break;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 enum OnFailure {
     /// The other records are still searched, as jq does it, and the command fails at its end.
     GoOn,
-    /// A group's position would move past it for good, so the command fails before it.
+    /// The command fails before the record, because the group would otherwise skip it for good.
     Stop,
     /// The job is rejected, which `--drop-unmatched` has asked for.
     Reject,
@@ -33,14 +33,14 @@ pub(super) struct Sink {
     null: &'static [u8],
     decoding: Option<Decoding>,
     filter: Option<Filter>,
-    /// Of the decoded records that were offered to the filter.
+    /// The schemas of the decoded records that are waiting in the filter, by offset.
     schemas: BTreeMap<Offset, Schemas>,
     progress: Progress,
     /// Whether the records and the progress line share a terminal.
     shares_terminal: bool,
-    /// Records that may still be printed.
+    /// How many more records `--count` allows.
     left: u64,
-    /// Records of a queue that the filter did not select.
+    /// How many records of a share group the filter did not select.
     unselected: usize,
     /// Whether the filter's warning has been printed.
     has_warned: bool,
@@ -49,7 +49,7 @@ pub(super) struct Sink {
     reports_failure: bool,
     /// The partition of the batch in progress.
     topic_partition: Option<(Arc<str>, i32)>,
-    /// Its records before this offset are printed or filtered out.
+    /// In that partition, the records before this offset are printed or filtered out.
     done_to: Offset,
 }
 
@@ -88,11 +88,12 @@ impl Sink {
         }
     }
 
+    /// Whether no more records may be printed.
     pub(super) fn is_full(&self) -> bool {
         self.left == 0
     }
 
-    /// Records that may still be printed.
+    /// How many more records `--count` allows.
     pub(super) fn wanted(&self) -> u64 {
         self.left
     }
@@ -135,7 +136,7 @@ impl Sink {
         Ok(failures(self) == before)
     }
 
-    /// Prints a record, or leaves it with the filter.
+    /// Decodes a record, and prints it or queues it in the filter.
     async fn add(&mut self, mut record: ConsumerRecord) -> Result<(), Failure> {
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);

@@ -1,4 +1,4 @@
-//! Where `consume` reads: partitions of its own choice, or its share of a group's.
+//! Where `consume` reads from: partitions that it assigns itself, or those that a group assigns it.
 
 use super::{CommitWhen, ConsumeArgs};
 use purlin_base::types::Offset;
@@ -15,17 +15,17 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long leaving a group may take before the user hears why.
+/// How long leaving a group may take before the command explains the delay.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// How long the search for open transactions may delay the first record.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
-/// What records come from.
+/// The consumer that supplies the records.
 pub(super) enum Source {
-    /// Partitions that the command chose.
+    /// A consumer without a group.
     Alone(Box<Consumer>),
-    /// The share of a member, and when to commit what was printed.
+    /// A member of a consumer group, and when it commits what was printed.
     Group(Box<GroupConsumer>, CommitWhen),
 }
 
@@ -112,7 +112,7 @@ impl Source {
         }
     }
 
-    /// Goes back to `offset`: what was read from there on was not printed.
+    /// Rewinds to `offset`, because the records from there on were read but not printed.
     pub(super) fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         match self {
             Self::Alone(consumer) => consumer.seek(topic, partition, offset),
@@ -120,14 +120,15 @@ impl Source {
         }
     }
 
-    /// All that was handed out is printed and flushed.
+    /// Marks all records returned so far as printed and flushed, so that they may be committed.
     pub(super) fn printed(&mut self) {
         if let Self::Group(consumer, _) = self {
             consumer.done();
         }
     }
 
-    /// Partitions are about to go, and all that was handed out is printed.
+    /// Commits before partitions are revoked, with `--commit end`. All records returned so far must
+    /// have been printed.
     pub(super) async fn revoking(&mut self) -> Result<(), Failure> {
         match self {
             Self::Group(consumer, CommitWhen::End) => Ok(consumer.commit().await?),
@@ -135,7 +136,7 @@ impl Source {
         }
     }
 
-    /// Commits what was printed, and leaves the group. `well` is whether the command did its work.
+    /// Commits what was printed, and leaves the group. `well` is whether the command succeeded.
     pub(super) async fn close(self, well: bool, mut interrupts: Interrupts) -> Result<(), Failure> {
         let Self::Group(mut consumer, when) = self else { return Ok(()) };
         let closing = async {
@@ -166,7 +167,8 @@ impl Source {
     }
 }
 
-/// Says where an open transaction ends the read early. Errors are left to the read itself.
+/// Warns of each partition where an open transaction ends the read early. Errors are ignored, since
+/// the read itself reports them.
 async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until: Option<StartAt>) {
     if args.exit_at_end && args.isolation() == Isolation::ReadCommitted {
         let named = args.topics.iter().filter(|topic| !topic.starts_with('^'));
@@ -188,7 +190,8 @@ async fn warn_if_held_back(
         Lookup { cluster, topic, isolation, accepts_read_only: true }
             .ends_before(&partitions, until)
     };
-    // In this order, a record that arrives between the two is not taken for a hidden one.
+    // The high watermarks are read first, so that a record that arrives between the two requests
+    // does not seem hidden by a transaction.
     let written = ends(Isolation::ReadUncommitted).await.ok()?;
     let stable = ends(Isolation::ReadCommitted).await.ok()?;
     let held = stable

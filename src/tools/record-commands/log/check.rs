@@ -154,8 +154,8 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
-/// The directory of a stopped node. When this is dropped, its owner gets all of root's files in
-/// it, because the node could not start with them.
+/// A lock on the data directory of a stopped node. On drop, files that root owns there are given to
+/// the directory's owner, because the node could not start with them.
 pub struct Held {
     dir: PathBuf,
     _lock: FileLock,
@@ -172,7 +172,7 @@ impl Drop for Held {
     }
 }
 
-/// Keeps a node from starting on the directory.
+/// Locks a data directory, so that no node can start on it. Fails if a node is running there.
 pub fn hold_stopped(dir: &Path) -> Result<Held, Failure> {
     let shown = dir.display();
     if !dir.join(META_PROPERTIES).exists() {
@@ -209,7 +209,8 @@ fn check_metadata(disk: &Arc<dyn Disk>, dir: &Path, apply: bool) -> Row {
     }
 }
 
-/// A row for each corrupt range. The partitions' rows show whether records are affected.
+/// Returns a row for each corrupt range of the write-ahead log. The partitions' rows show whether
+/// records are affected.
 fn check_wal(logs: &OfflineLogs, apply: bool) -> Vec<Row> {
     let found = logs.wal_corruptions();
     if apply

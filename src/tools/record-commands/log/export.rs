@@ -1,4 +1,4 @@
-//! `purlin log export`.
+//! `purlin log export`: prints the records that a node has quarantined or set aside, as JSON lines.
 
 use super::missing;
 use bytes::Bytes;

@@ -65,7 +65,7 @@ pub(super) async fn export(
     Ok(())
 }
 
-/// The first record of a batch, which stands for all of it.
+/// The offset and hash of a batch's first record, by which the batch is compared with the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Sample {
     offset: Offset,
@@ -108,8 +108,8 @@ impl<'a> Remote<'a> {
         Ok(Some(Self { cluster, name, offsets }))
     }
 
-    /// The segment with the last batch that the cluster has too, and an offset that only later
-    /// batches reach.
+    /// Finds the last batch that the cluster also has. Returns the index of its segment, and an
+    /// offset at or after which only the later batches begin.
     async fn first_missing(&self, segments: &[Quarantined]) -> Result<(usize, Offset), Failure> {
         for (index, segment) in segments.iter().enumerate().rev() {
             let samples = self.samples(segment)?;
@@ -129,7 +129,7 @@ impl<'a> Remote<'a> {
         Ok((0, Offset::ZERO))
     }
 
-    /// Of the batches at offsets that the cluster has.
+    /// Samples the segment's batches that begin within the cluster's range of offsets.
     fn samples(&self, segment: &Quarantined) -> io::Result<Vec<Sample>> {
         let mut samples = Vec::new();
         segment.read_batches(&RealDisk, &mut |header, batch| {

@@ -18,7 +18,7 @@ use std::sync::mpsc::sync_channel;
 /// Threads on which `purlin produce` checks a file.
 const CLI_CHECK_THREADS_MAX: usize = 4;
 
-/// What the producer and the topic are known to refuse.
+/// The limits of the producer and the topic, against which records are checked before sending.
 #[derive(Debug)]
 pub(super) struct Acceptance {
     buffer_bytes: usize,
@@ -34,7 +34,7 @@ pub(super) struct Acceptance {
 }
 
 impl Acceptance {
-    /// For a topic that does not exist yet.
+    /// The producer's limits alone, for a topic that does not exist yet.
     pub(super) fn of_new_topic(options: &ProducerOptions) -> Self {
         Self {
             buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
@@ -47,7 +47,7 @@ impl Acceptance {
         }
     }
 
-    /// Whether the records that passed this check are sure to pass that of the topic.
+    /// Whether all records that passed this check are certain to pass the limits of `topic` too.
     pub(super) fn implies(&self, topic: &Self) -> bool {
         let named = usize::try_from(self.met_partition.load(Relaxed)).unwrap_or(0);
         !self.met_large.load(Relaxed)
@@ -66,7 +66,8 @@ impl Acceptance {
         }
     }
 
-    /// Goes without the topic's configs if the cluster refuses to tell them.
+    /// Reads the topic's limits. If the cluster refuses to describe its configs, those limits stay
+    /// unknown.
     pub(super) async fn of(
         admin: &Admin,
         topic: &str,
@@ -91,7 +92,7 @@ impl Acceptance {
         self.needs_key
     }
 
-    /// A record of fewer bytes needs no closer look.
+    /// The size below which a record certainly fits, so that its batch need not be built.
     pub(super) fn fitting_bytes(&self) -> usize {
         self.message_bytes_max.unwrap_or(2 * CLI_LARGE_RECORD_BYTES).min(self.buffer_bytes) / 2
     }
@@ -183,7 +184,7 @@ pub(super) fn files(
     });
     // The reader stops at its own error, so any that a worker found comes before it.
     let found = first_failure().take();
-    // A lone record cannot be stored in part, so the cluster's own validation is the better one.
+    // A single record cannot leave a partial load, so it is left to the cluster's own validation.
     let found = found.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     found.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
 }

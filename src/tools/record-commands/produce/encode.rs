@@ -1,5 +1,5 @@
-//! `produce --schema`: JSON becomes Avro, Protobuf or checked JSON, after its schema's id. Number
-//! formats take the place of a schema.
+//! `produce --schema`: encodes JSON input as Avro, Protobuf or validated JSON, prefixed with the
+//! schema's id. `--key-format` and `--value-format` encode binary numbers instead.
 
 use crate::formats::FormatArgs;
 use purlin_client_core::Cluster;

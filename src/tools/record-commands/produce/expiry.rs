@@ -94,7 +94,7 @@ pub(super) async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, Basi
     match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match admin.configs_if_created(topic).await {
-                // The broker that was asked has yet to hear of the topic, so the caller tries again.
+                // This broker's metadata does not have the topic yet, so the caller retries.
                 Err(exists) if exists.code() == Some(ErrorCode::TopicAlreadyExists) => Err(error),
                 configs => Ok((configs?, Basis::Defaults)),
             }

@@ -25,10 +25,10 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Records that `purlin produce` hands from its reader to its producer at once.
 const CLI_RECORDS_PER_HANDOVER: usize = 1024;
-/// Bytes of such records.
+/// The size in bytes at which a chunk of records is handed over, even if it has fewer records.
 const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
 
-/// How frames become records.
+/// The settings by which input frames become records.
 #[derive(Debug)]
 pub(super) struct Shape {
     pub(super) topic: Arc<str>,
@@ -46,7 +46,7 @@ pub(super) struct Shape {
     pub(super) expiry: Option<Expiry>,
     pub(super) schedule: super::schedule::Schedule,
     pub(super) encoders: Encoders,
-    /// Records at the start that an earlier run has sent.
+    /// How many records to skip at the start, because an earlier run has sent them.
     pub(super) skipped: u64,
 }
 
@@ -74,7 +74,7 @@ impl fmt::Display for InputPosition {
     }
 }
 
-/// Some records, and the bytes of input that they were.
+/// Records that are handed over together, and their size in the input.
 #[derive(Debug, Default)]
 pub(super) struct Chunk {
     pub(super) records: Vec<(InputPosition, ProducerRecord)>,
@@ -92,7 +92,8 @@ impl Chunk {
 pub(super) struct Input {
     name: Arc<str>,
     file: File,
-    /// Where a regular file starts. Anything else can be read only once.
+    /// The position at which reading a regular file starts. It is `None` for other inputs, which
+    /// can be read only once.
     start: Option<u64>,
 }
 
@@ -133,11 +134,11 @@ pub(super) fn open(files: &[PathBuf]) -> Result<Vec<Input>, Failure> {
     files.iter().map(open).collect()
 }
 
-/// Why reading ended early. `None` means that nobody listens.
+/// Why reading ended early. `None` means that the receiver takes no more records.
 pub(super) type Stop = Option<Failure>;
 
-/// Reads all inputs to their end, or until nobody listens. Signals `plain_json` if the first value is
-/// JSON that no encoder gets.
+/// Reads all inputs to their end, or until the channel closes. Signals `plain_json` if the first
+/// value is JSON and values are not being encoded.
 pub(super) fn read_all(
     mut inputs: Vec<Input>,
     shape: &Shape,
@@ -163,7 +164,7 @@ pub(super) fn read_all(
     let mut pass = Pass::new(shape, None, &mut deliver);
     let read = inputs.iter_mut().try_for_each(|input| pass.read(input));
     if let Err(Some(failure)) = read.and_then(|()| pass.finish()) {
-        // Nobody listens any more: nothing to tell.
+        // If the channel is closed, the command has already stopped reading it.
         let _ = sender.blocking_send(Err(failure));
     }
 }
@@ -188,12 +189,12 @@ pub(super) fn check_all(
 /// One reading of the inputs: to check them, or to send them.
 struct Pass<'a> {
     shape: &'a Shape,
-    /// Set for a check.
+    /// The limits to check. It is `None` in the pass that sends.
     acceptance: Option<&'a Acceptance>,
-    /// So far, with the skipped ones.
+    /// How many records have been read so far, including the skipped ones.
     records: u64,
     chunk: Chunk,
-    /// Returns whether anybody listens.
+    /// Takes a chunk, and returns whether reading should continue.
     deliver: &'a mut dyn FnMut(Chunk) -> bool,
 }
 
@@ -208,7 +209,7 @@ impl<'a> Pass<'a> {
 
     fn read(&mut self, input: &mut Input) -> Result<(), Stop> {
         let shape = self.shape;
-        // The check of a file has given its warnings.
+        // A regular file is read twice, and its warnings were printed in the checking pass.
         let lines =
             Lines::new(shape, input.name.clone(), self.acceptance.is_none() && input.is_regular());
         let Some(options) = shape.csv.clone() else { return self.read_frames(input, lines) };
@@ -231,7 +232,7 @@ impl<'a> Pass<'a> {
         for number in 1.. {
             let mut next = frames.next_buffered();
             if matches!(next, Ok(None)) {
-                // The next read may wait: what was typed goes out before.
+                // The next read may block, so the records read so far are sent first.
                 self.hand_over()?;
                 next = frames.next_frame();
             }
@@ -249,7 +250,8 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Counts a CSV row of a fitting size, unless its record must be checked for a key.
+    /// Counts a CSV row that is known to fit, without building its record. Returns false if the row
+    /// lacks a key that the topic needs, so that it must be checked in full.
     fn pass_over(&mut self, has_key: bool) -> bool {
         let is_fine = has_key || !self.acceptance.is_some_and(Acceptance::needs_key);
         self.records += u64::from(is_fine);
@@ -279,7 +281,8 @@ impl<'a> Pass<'a> {
         if self.chunk.is_full() { self.hand_over() } else { Ok(()) }
     }
 
-    /// The record of frame `number`; nothing for a blank line of JSON input, or one that is skipped.
+    /// Builds the record of frame `number`. Returns `None` for a blank line of JSON input, and for
+    /// a record that `--skip` leaves out.
     fn record(
         &mut self,
         lines: &mut Lines<'_>,
@@ -311,11 +314,12 @@ impl<'a> Pass<'a> {
         Ok(Some(record))
     }
 
-    /// Ends at a bad record, after the records before it.
+    /// Delivers the records read so far, and then fails with `cause`.
     fn refuse(&mut self, cause: String) -> Result<(), Stop> {
         self.hand_over().and(Err(Some(Failure::plain(cause))))
     }
 
+    /// Delivers the current chunk, if it has records. Fails if the receiver takes no more.
     fn hand_over(&mut self) -> Result<(), Stop> {
         let goes_on =
             self.chunk.records.is_empty() || (self.deliver)(std::mem::take(&mut self.chunk));

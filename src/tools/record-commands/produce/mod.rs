@@ -1,4 +1,4 @@
-//! `purlin produce`: a stream of bytes into a topic.
+//! `purlin produce`: writes the records of files or stdin to a topic.
 
 mod check;
 mod csv;
@@ -172,7 +172,7 @@ impl ProduceArgs {
         let acks = Acks::from(self.acks);
         ProducerOptions {
             acks,
-            // As in Java's client: acks 0 or 1 switch it off, unless it is asked for.
+            // As in Java's client, acks 0 or 1 disable idempotence unless it is requested.
             idempotence: self.idempotence.unwrap_or(acks == Acks::All),
             compression: self.compression.into(),
             linger_ms: self.linger,
@@ -276,7 +276,7 @@ impl ProduceArgs {
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let shape = args.shape()?;
-    // A file that is not there is found before anything is sent.
+    // The files are opened first, so that a missing one is found before anything is sent.
     let inputs = input::open(&args.files)?;
     block_on(produce(args, shape, inputs))
 }

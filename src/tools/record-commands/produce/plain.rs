@@ -1,4 +1,4 @@
-//! `purlin produce` without a transaction. A failure says how far the load came.
+//! `purlin produce` without a transaction. A failure reports how many records were stored.
 
 use super::check::Acceptance;
 use super::input::Chunk;
@@ -11,7 +11,8 @@ use purlin_terminal::progress::{Progress, note};
 use purlin_terminal::text::counted;
 use tokio::sync::mpsc;
 
-/// An input that `is_finite` is meant to be sent whole, so that an interrupt is a failure.
+/// Sends all chunks. An interrupt counts as a failure if `is_finite`, which means that all inputs
+/// are regular files.
 pub(super) async fn produce(
     args: &ProduceArgs,
     admin: &Admin,
@@ -27,7 +28,7 @@ pub(super) async fn produce(
         producer.flush().await;
         fed
     };
-    // After one interrupt what was read is still delivered; the second ends the waiting.
+    // After one interrupt, the records already read are still delivered. A second ends the wait.
     let fed = tokio::select! {
         fed = feeding => Some(fed),
         () = interrupts.wait(2) => None,
@@ -70,9 +71,11 @@ async fn feed(
         let Chunk { records, bytes } = chunk?;
         let count = records.len() as u64;
         for (origin, record) in records {
-            // The cluster would refuse it only after later records have been stored.
+            // A large record is checked here, because the cluster would refuse it only after later
+            // records have been stored.
             if acceptance.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
-                // In an outage the producer decides how long to wait, and the next record asks again.
+                // A failed lookup is ignored and repeated for the next large record, so that the
+                // producer's timeout governs an outage.
                 acceptance = Acceptance::of(admin, &args.topic, None, &args.options()).await.ok();
             }
             acceptance
@@ -120,7 +123,7 @@ fn conclude(
     args.print_totals(totals.acknowledged, progress.bytes, None)
 }
 
-/// Adds to a failure that the first `sent` records after the `skipped` ones are stored, and no others.
+/// Adds to a failure how many records were `sent` after the `skipped` ones, and how to resume.
 pub(super) fn with_count(failure: Failure, sent: u64, skipped: u64) -> Failure {
     let Failure::Failed { cause, next } = failure else { return failure };
     let count = match sent {
@@ -131,13 +134,14 @@ pub(super) fn with_count(failure: Failure, sent: u64, skipped: u64) -> Failure {
     Failure::Failed { cause: format!("{cause} ({count})"), next: then_resume(next, sent, skipped) }
 }
 
-/// Adds to the next step how to go on after `sent` records.
+/// Appends the advice to resume with `--skip`, if any records were `sent`.
 pub(super) fn then_resume(next: Option<String>, sent: u64, skipped: u64) -> Option<String> {
     let resume =
         format!("to go on without repeats, pass the input again with --skip {}", skipped + sent);
     then(next, (sent > 0).then_some(&resume))
 }
 
+/// Joins two optional pieces of advice.
 fn then(first: Option<String>, second: Option<&str>) -> Option<String> {
     first
         .into_iter()

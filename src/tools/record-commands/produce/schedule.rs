@@ -36,7 +36,7 @@ impl Schedule {
         self.at.or(self.delay).is_some()
     }
 
-    /// For a record that is read now.
+    /// The delivery time of a record that is read now.
     fn due_ms(self) -> Option<i64> {
         self.at.or_else(|| Some(self.delay?.saturating_add(SystemClock.now().0)))
     }
@@ -49,8 +49,8 @@ impl Schedule {
         headers
     }
 
-    /// Refuses a time that the brokers would ignore, or that the records would not live to see, if the
-    /// topic's configs can be read.
+    /// Refuses a delay that the brokers would ignore. It also refuses one that outlasts the topic's
+    /// retention, if the topic's configs can be read.
     pub(super) async fn check(self, admin: &Admin, topic: &str) -> Result<(), Failure> {
         let until_at = self.at.map(|ms| ms - SystemClock.now().0);
         let Some(wait_ms) = self.delay.or(until_at) else { return Ok(()) };

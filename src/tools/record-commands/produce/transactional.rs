@@ -95,7 +95,7 @@ pub(super) async fn produce(
         let Progress { records, bytes, .. } = writer.progress;
         return args.print_totals(records, bytes, Some(writer.transactions));
     };
-    // If the abort fails or is out of order, the coordinator ends the transaction by itself.
+    // If the abort fails or is not allowed now, the coordinator ends the transaction by itself.
     let aborted = tokio::select! {
         aborted = writer.producer.abort() => aborted.is_ok(),
         () = interrupts.wait(2) => false,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) struct Lines<'a> {
     shape: &'a Shape,
     name: Arc<str>,
-    /// Whether the input has been read before, without encoding it.
+    /// Whether warnings are suppressed, because the checking pass has already printed them.
     is_quiet: bool,
     /// Whether the file's first line ended in CRLF.
     crlf: bool,
@@ -169,7 +169,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// Sums up at the end of the input.
+    /// Reports, at the end of the input, how many records had no key delimiter.
     pub(super) fn finish(&self) {
         if self.without_key > 1 {
             self.warn(&format!(

@@ -21,7 +21,7 @@ pub(super) fn read(
         let (pass, lines, outcome) = &mut *state.borrow_mut();
         let origin = || InputPosition { input: name.clone(), unit: "line", number: line };
         *outcome = match row {
-            // A check leaves out the JSON of a row that is certain to fit.
+            // The checking pass builds no JSON for a row that is certain to fit.
             Ok(Row { key, json }) if json.is_empty() && pass.pass_over(key.is_some()) => Ok(()),
             Ok(Row { key, json }) => pass.add(lines, origin(), Frame { key, value: Some(json) }),
             Err(cause) => pass.refuse(format!("{}: {cause}", origin())),
