@@ -13,10 +13,10 @@ use purlin_terminal::text::counted;
 use serde::Serialize;
 use std::path::PathBuf;
 
-/// More errors than this mean that it is the wrong file.
+/// The most errors that are printed. More than this suggests that the wrong file was given.
 const ERRORS_SHOWN_MAX: usize = 20;
 
-/// Each of these makes a node secure.
+/// The environment variables of which any one makes a node secure.
 const SECURING_VARIABLES: [&str; 6] = [
     "PURLIN_SECURE",
     "PURLIN_TOKEN",

@@ -10,7 +10,8 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 const ANSWER_BYTES_MAX: u64 = 256;
 
-/// Whether someone reads what a change risks. Otherwise nothing is spent on finding that out.
+/// Whether stderr is a terminal. If it is not, commands skip the requests that assess a change's
+/// risks.
 pub(super) fn is_watched() -> bool {
     io::stderr().is_terminal()
 }
@@ -45,7 +46,8 @@ pub(super) fn state_all(assessments: &[Assessment]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a change of configs destroys, if anyone is there to read it.
+/// Assesses what a change of configs would destroy. The result is empty unless stderr is a
+/// terminal.
 pub(super) async fn assess_configs(
     admin: &Admin,
     resource: &Resource,
@@ -54,7 +56,7 @@ pub(super) async fn assess_configs(
     if !is_watched() || changes.is_empty() {
         return Ok(Assessment::default());
     }
-    // An invalid change needs no question. The real request reports why it is refused.
+    // An invalid change needs no confirmation. The real request reports why it is refused.
     if admin.alter_configs(resource, changes, true).await.is_err() {
         return Ok(Assessment::default());
     }
@@ -70,7 +72,7 @@ pub(super) struct Confirm {
 }
 
 impl Confirm {
-    /// Whether [`Self::ask`] would put its question.
+    /// Whether [`Self::ask`] would prompt the user.
     pub(super) fn can_ask(&self) -> bool {
         !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
@@ -88,7 +90,9 @@ impl Confirm {
         if is_harmless || !is_typed() { Ok(()) } else { self.ask("Continue?") }
     }
 
-    /// Fails unless the user agrees, or cannot be asked. Released scripts expect these questions on a terminal.
+    /// Prompts the user, and fails unless the answer is yes. It succeeds without a prompt with
+    /// `--yes` or without a terminal. On a terminal it prompts even in a script, as existing
+    /// scripts expect.
     pub(super) fn ask(&self, question: &str) -> Result<(), Failure> {
         if !self.can_ask() {
             return Ok(());

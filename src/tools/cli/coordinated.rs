@@ -1,4 +1,5 @@
-//! Lists that coordinators put together. A node omits what it does not coordinate, without an error.
+//! Checks that a list of groups or transactions is complete. Each node lists only what it
+//! coordinates, so a missing coordinator would shorten the list without an error.
 
 use purlin_client_core::Admin;
 use purlin_terminal::failure::Failure;
@@ -11,9 +12,10 @@ pub(super) enum Listed {
 }
 
 impl Listed {
-    /// Fails if some of them have no coordinator.
+    /// Fails if a partition of the internal topic that stores these items has no leader.
     pub(super) async fn ensure_complete(self, admin: &Admin) -> Result<(), Failure> {
-        // Naming their topic would count as a denied request for a user who may not see it.
+        // All topics are listed, because naming the internal topic would count as a denied request
+        // for a user who may not see it.
         let topics = admin.all_topics().await?;
         let (absent, what) = match self {
             Self::Groups => (topics.absent_group_coordinators(), "groups"),

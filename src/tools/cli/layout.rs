@@ -1,4 +1,4 @@
-//! Who holds what in a cluster, as plans need it, from what any broker answers.
+//! Reads the cluster's brokers and replica placement for planning, and carries out planned moves.
 
 use super::moves::wait_for_moves;
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
@@ -13,7 +13,7 @@ use purlin_metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use purlin_settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
 use purlin_terminal::failure::Failure;
 
-/// Asks for brokers, topics and moves.
+/// Builds the layout from the cluster's brokers, topics and ongoing reassignments.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     let cluster = admin.describe_cluster().await?;
     // A move may end or begin around the listing of topics, so moves are read on both sides of it.
@@ -51,7 +51,8 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     Ok(Layout { brokers, partitions })
 }
 
-/// Whether a node is drained or cordoned; no for one that does not tell.
+/// Whether a node is drained, in maintenance or cordoned. It is false if the node's configs cannot
+/// be read.
 async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
     let drains = |entry: &purlin_client_core::admin::ConfigEntry| {
@@ -61,8 +62,8 @@ async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     entries.is_ok_and(|entries| entries.iter().any(drains))
 }
 
-/// Begins moves, and waits until all of them are done. The moves go on when the command ends
-/// before them.
+/// Starts the planned moves and, if `wait` is set, waits until all are done. The moves continue if
+/// the command ends first.
 pub(super) async fn carry_out(
     admin: &Admin,
     what: &str,
@@ -83,7 +84,7 @@ pub(super) async fn carry_out(
         };
         for outcome in admin.reassign_planned(&moves).await.map_err(undecided)? {
             match outcome {
-                // Deleted since the plan was made.
+                // The topic was deleted after the plan was made.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
                 outcome => outcome.map_err(undecided)?,
             }

@@ -1,4 +1,4 @@
 //! The limits that this crate uses.
 
-/// Partitions whose move is asked for in one request.
+/// The most partitions in one reassignment request.
 pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 1_000;

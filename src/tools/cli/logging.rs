@@ -29,7 +29,8 @@ pub(super) struct LogFlags {
     log_format: LogFormat,
 }
 
-/// Templates leave a variable empty to say that it is not set.
+/// Parses the log format. An empty value means text, because deployment templates leave a variable
+/// empty to mean that it is not set.
 fn format(text: &str) -> Result<LogFormat, String> {
     match text.trim() {
         "" => Ok(LogFormat::Text),
@@ -37,7 +38,8 @@ fn format(text: &str) -> Result<LogFormat, String> {
     }
 }
 
-/// Starts logging: a node's from `info` on, a command's only when something is wrong.
+/// Starts logging. The default level is `info` if the process `serves` as a node, and `warn` for a
+/// command.
 pub(super) fn start(flags: &LogFlags, serves: bool) {
     let default = format!("{},{LIBRARIES}", if serves { "info" } else { "warn" });
     let filter = match std::env::var("PURLIN_LOG") {
@@ -50,7 +52,7 @@ pub(super) fn start(flags: &LogFlags, serves: bool) {
     };
     let directives = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);
-    // A stderr that takes no more (a full disk) must not end the node.
+    // A failed write to stderr, as on a full disk, must not end the node.
     let lines = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
     let lines = match flags.log_format {
         LogFormat::Text => lines

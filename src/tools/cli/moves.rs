@@ -28,7 +28,8 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// How long a node may take to report those sizes.
 const SIZES_WAIT: Duration = Duration::from_secs(2);
 
-/// A copy begins with a burst, so a shorter observation would promise too much.
+/// How long a copy is observed before its time is estimated. It begins with a burst, so an earlier
+/// estimate would be too optimistic.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(3);
 
 /// Parses `--throttle`.
@@ -39,7 +40,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
     })
 }
 
-/// The bytes that new replicas have, and those that they need in all.
+/// The progress of moves: the bytes that the new replicas have, and the total that they need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Copied {
     pub(super) bytes: u64,
@@ -50,7 +51,8 @@ pub(super) struct Copied {
 type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
 
 impl Copied {
-    /// `None` unless every new replica's node, and a node with an old replica, have reported.
+    /// Measures one move. Returns `None` unless every new replica's node, and a node with an old
+    /// replica, have reported their sizes.
     fn of(topic_partition: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
         let bytes = |usage: &ReplicaUsage| u64::try_from(usage.bytes).unwrap_or(0);
         let sources = sizes.iter().filter(|(node, _)| !adding.contains(node));
@@ -79,7 +81,7 @@ impl Copied {
     }
 }
 
-/// How far these moves are. One whose nodes do not report their sizes is left out.
+/// Measures the progress of these moves. A move whose nodes do not report their sizes is left out.
 pub(super) async fn measure(
     admin: &Admin,
     moving: &BTreeMap<TopicPartition, Moving>,
@@ -157,7 +159,7 @@ impl Drop for Reporter {
     }
 }
 
-/// `1 of 3 partitions done, 2.0 MB of 9.0 MB copied`.
+/// Formats progress, as in `1 of 3 partitions done, 2.0 MB of 9.0 MB copied`.
 pub(super) fn progress_text(done: u64, total: u64, copied: Option<Copied>) -> String {
     let bytes = copied.map(|copied| {
         let bytes = bytes_for_people(copied.bytes);
@@ -177,7 +179,7 @@ pub(super) async fn wait_for_moves(
     let mut measured = BTreeMap::new();
     let mut measure_at = Instant::now() + MEASURE_EVERY;
     let mut last = (total, None);
-    // The warning about a move that stands still is due then, unless it has been given.
+    // This is when to warn that the moves make no progress, or `None` after the warning.
     let mut warn_at = Some(Instant::now() + STUCK_AFTER);
     loop {
         let mut moving = admin.moving().await?;

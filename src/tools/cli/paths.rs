@@ -1,4 +1,5 @@
-//! Parses the command line, with what clap cannot know about paths and about Kafka's flags.
+//! Parses the command line. On top of clap, it expands `~` in paths, rejects URLs in their place,
+//! and gives tips for the flags of Kafka's tools.
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{Arg, ArgMatches, Command, Parser};
@@ -8,7 +9,8 @@ use purlin_settings::config::expand_home;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Parses the process's arguments. `s3://bucket` would otherwise become the directory `s3:/bucket`.
+/// Parses the process's arguments. It rejects a URL where a path is needed, because `s3://bucket`
+/// would become the directory `s3:/bucket`.
 pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     let advise = |error| advise_positional(error, &T::command(), &arguments);
     let mut matches = T::command().try_get_matches_from(&arguments).map_err(advise)?;
@@ -19,7 +21,7 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     if expanded != arguments {
         matches = T::command().try_get_matches_from(expanded)?;
     }
-    // A path that exists is none: an earlier release may have created it.
+    // An existing path does not count as a URL, since an earlier release may have created it.
     let is_url = |path: &&PathBuf| url_scheme(&path.to_string_lossy()).is_some() && !path.exists();
     if let Some(url) = paths(&matches).into_iter().find(is_url) {
         let url = purlin_terminal::output::printable(&url.to_string_lossy());
@@ -37,7 +39,7 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut T::command()))
 }
 
-/// The arguments that are local paths, also where a URL may stand instead.
+/// The arguments that are local paths, including those of flags that also accept a bucket's URL.
 fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
     let own = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
     let locations =
@@ -50,7 +52,8 @@ fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
     own.flatten().chain(directories).chain(below).collect()
 }
 
-/// A shell leaves the `~` of `--file=~/a`, and a unit file or a script's quotes leave any.
+/// Expands a leading `~` in a path argument. A shell does not do that in `--file=~/a` or within
+/// quotes, and neither does a systemd unit.
 fn expand_argument(word: &OsString, paths: &[&PathBuf], home: &Path) -> Option<OsString> {
     let word = word.to_str()?;
     let (flag, value) = word.split_at(word.find('~')?);
@@ -61,7 +64,8 @@ fn expand_argument(word: &OsString, paths: &[&PathBuf], home: &Path) -> Option<O
     Some(expanded)
 }
 
-/// Kafka's tools take `--topic` and `--group`. Ours take those names without a flag.
+/// Adds a tip to the error for `--topic` or `--group`, which Kafka's tools take, if this command
+/// takes that name without a flag.
 fn advise_positional(mut error: Error, root: &Command, arguments: &[OsString]) -> Error {
     let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let Some(name) = flag.strip_prefix("--") else { return error };

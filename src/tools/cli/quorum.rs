@@ -123,12 +123,12 @@ pub(super) fn run(args: QuorumArgs) -> Result<(), Failure> {
     }
 }
 
-/// The metadata quorum. Whatever no node could tell is `None`.
+/// The metadata quorum. A field is `None` if no node could report it.
 #[derive(Debug, Serialize)]
 struct Quorum {
     controller: Option<NodeId>,
     term: Option<i32>,
-    /// The number of voters that the cluster has stored.
+    /// The configured number of voters.
     voters_target: Option<usize>,
     nodes: Vec<Member>,
 }
@@ -143,25 +143,27 @@ struct Member {
     reachable: bool,
     /// One more than the index of its last metadata entry.
     log_end: Option<i64>,
-    /// The entries of the controller that it lacks.
+    /// How many metadata entries it is behind the controller.
     lag: Option<i64>,
     /// How long ago the controller heard from it.
     last_contact_ms: Option<i64>,
 }
 
-/// What the cluster has responded.
+/// The responses from which the state of the quorum is assembled.
 struct Responses {
-    /// An entry for each registered node.
+    /// The rack of each registered node.
     racks: BTreeMap<NodeId, Option<String>>,
-    /// An entry for each node that responds. Kafka's brokers have no view.
+    /// The view of the quorum from each node that responds. It is `None` for Apache Kafka's
+    /// brokers.
     views: BTreeMap<NodeId, Option<QuorumView>>,
-    /// The controller's description.
+    /// The controller's description of the quorum.
     described: Option<QuorumInfo>,
 }
 
 impl Responses {
     async fn gather(admin: &Admin) -> Result<Self, Failure> {
-        // First, because it moves the client from a read-only node to the majority, if there is one.
+        // This request comes first, because it moves the client from a read-only node to the
+        // majority, if there is one.
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
         let mut requested = brokers.clone();
@@ -183,7 +185,7 @@ impl Responses {
         self.views.get(&node)?.as_ref()
     }
 
-    /// The view of the node that knows most.
+    /// The controller's view, or else that of the node with the longest metadata log.
     fn best_view(&self) -> Option<&QuorumView> {
         self.views.values().flatten().max_by_key(|view| (view.is_controller, view.log_end))
     }
@@ -214,7 +216,8 @@ impl Responses {
             let led = led?;
             led.voters.iter().chain(&led.learners).find(|member| member.id == id)
         };
-        // Both figures are differences from the controller's own, so only its clock counts.
+        // Lag and last contact are measured against the controller's own entry, so that only its
+        // clock matters.
         let head = controller.and_then(tracked);
         let behind = |ahead: Option<i64>, own: Option<i64>| Some((ahead? - own?).max(0));
         let member = |(node, role): (NodeId, Option<&'static str>)| {
@@ -244,7 +247,8 @@ impl Quorum {
         self.nodes.iter().filter(|member| member.role == Some(VOTER)).count()
     }
 
-    /// How many can vote now if `target` shall. Their number is odd, and a learner must be up.
+    /// How many voters the quorum can have now, at most `target`. The number is odd, and a learner
+    /// counts only if it is reachable.
     fn attainable(&self, target: usize) -> usize {
         let able =
             self.nodes.iter().filter(|member| member.role == Some(VOTER) || member.reachable);
@@ -283,7 +287,7 @@ fn size_in_words(voters: usize, target: Option<usize>) -> String {
 #[derive(Serialize)]
 struct Changed {
     voters_target: usize,
-    /// How many vote now.
+    /// The present number of voters.
     voters: usize,
     changed: bool,
 }
@@ -322,7 +326,7 @@ async fn set_voters(args: SetVotersArgs) -> Result<(), Failure> {
     args.cluster.output.done(&Changed { voters_target: target, voters, changed }, &text)
 }
 
-/// Returns the number of voters, once it is one of the `expected`.
+/// Waits until the number of voters is in the `expected` range, and returns it.
 async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Result<usize, Failure> {
     let reached = async {
         loop {

@@ -1,4 +1,4 @@
-//! `purlin quota …`.
+//! `purlin quota`: sets, removes and lists client quotas.
 
 use super::user::user_name;
 use purlin_base::ordered::CollectTree as _;
@@ -9,6 +9,7 @@ use purlin_terminal::output::Output;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// The command that shows the current state, which error messages suggest.
 const LOOK: &str = "purlin quota list";
 
 /// Commands about quotas.

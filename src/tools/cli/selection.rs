@@ -1,4 +1,4 @@
-//! Partitions as users name them.
+//! Parses and resolves the `TOPIC[:N,…]` arguments by which users select partitions.
 
 use purlin_base::ordered::SortDyn as _;
 use purlin_client_core::{Admin, Error};
@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) topic: String,
-    /// Empty for all.
+    /// The selected partitions. An empty list selects all.
     pub(super) partitions: Vec<i32>,
 }
 
 impl Selection {
-    /// The values of `--topic`.
+    /// Parses the values of `--topic`.
     pub(super) fn parse_all(texts: &[String]) -> Result<Vec<Self>, Failure> {
         let wrong = |text: &String| {
             Failure::Usage(format!("--topic '{text}' is neither TOPIC nor TOPIC:0,1,…"))
@@ -23,7 +23,7 @@ impl Selection {
         texts.iter().map(parse).collect()
     }
 
-    /// For clap's `value_parser`.
+    /// Parses one argument, as a `value_parser` of clap.
     pub(super) fn argument(text: &str) -> Result<Self, &'static str> {
         Self::parse(text).ok_or("write TOPIC or TOPIC:0,1,…")
     }

@@ -1,4 +1,4 @@
-//! `purlin torture`: Jepsen-style failure tests of this very build, or of a cluster that stands.
+//! `purlin torture`: Jepsen-style failure tests of this build, or of an existing cluster.
 
 use super::topic::print_notice;
 use clap::ValueEnum as _;
@@ -25,13 +25,14 @@ use std::time::{Duration, Instant};
 /// Exit code of a run that could not tell whether anything is wrong.
 const INCONCLUSIVE: u8 = 3;
 
-/// Stands for all faults that most machines can have.
+/// The `--faults` value for all single faults that most machines support.
 const ALL: &str = "all";
 
-/// Stands for all composed faults.
+/// The `--faults` value for all composed faults.
 const COMPOSED: &str = "composed";
 
-/// Stands for a part of the composed faults and of [`SWARM_SINGLES`], which the seed picks.
+/// The `--faults` value for a subset of the composed faults and of [`SWARM_SINGLES`], which the
+/// seed picks.
 const SWARM: &str = "swarm";
 
 /// The single faults that leave every node's storage intact, and so mix with composed ones.
@@ -44,7 +45,7 @@ const STATE: &str = "state";
 const SHARE: &str = "share";
 const PIPELINED: &str = "pipelined";
 
-/// Stands for planned work, in which nothing breaks.
+/// The `--faults` value for planned maintenance only, in which nothing breaks.
 const ROUTINE: &str = "routine";
 
 /// The default of `--stall-max`.
@@ -53,17 +54,17 @@ const STALL_SECONDS: u64 = 15;
 /// The default of `--follower-lag`.
 const LAG_SECONDS: u64 = 20;
 
-/// Stands for no fault.
+/// The `--faults` value for no faults.
 const NONE: &str = "none";
 
-/// What the first interrupt does.
+/// The message at the first interrupt.
 const EARLY: &str = "ending early; interrupt again to end at once";
 
-/// What a second interrupt costs.
+/// The message at the second interrupt.
 const UNJUDGED: &str =
     "interrupted before the history was checked; what nodes stored is left with the results";
 
-/// Between two looks whether the run is over.
+/// How often to check whether the child process has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// What `--faults` takes.
@@ -100,8 +101,8 @@ fn workload_names() -> PossibleValuesParser {
     )
 }
 
-/// Whether the swarm of this seed has the fault. `kill` is in each, so that none is empty. So is
-/// `bucket`, if the run has one.
+/// Whether the swarm of this seed includes the fault. Every swarm includes `kill`, so that none is
+/// empty, and `bucket`, which applies only if the run has a bucket.
 fn is_in_swarm(name: &str, seed: u64) -> bool {
     let own = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
     [FaultKind::Kill.name(), Scenario::Bucket.name()].contains(&name)
@@ -255,7 +256,7 @@ pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
     };
     match done {
         Err(usage @ Failure::Usage(_)) => Err(usage),
-        // Whatever else went wrong says nothing about the cluster.
+        // Any other failure is the test's own, and says nothing about the cluster.
         Err(failure) => Ok(inconclusive(&failure)),
         Ok(code) => Ok(code),
     }
@@ -281,7 +282,7 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
         && let Err(error) = std::fs::write(page_path, page(&ops, &results))
     {
         let code = inconclusive(&Failure::plain(format!("{}: {error}", page_path.display())));
-        // An anomaly stays proven without its report.
+        // A failure to write the report must not turn a proven anomaly into an inconclusive run.
         if results.is_good() {
             return Ok(code);
         }
@@ -289,7 +290,7 @@ fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     Ok(code_of(&results))
 }
 
-/// Runs here, or once more in namespaces of its own.
+/// Runs the test. If it can have namespaces of its own, it runs this command again inside them.
 fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     let seed = args.seed.unwrap_or_else(|| u64::from(rng::positive_i32().unsigned_abs()));
     let faults = args.faults(seed)?;
@@ -342,7 +343,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     Ok(code_of(&checked))
 }
 
-/// A run without check results says nothing about the cluster.
+/// Reports a failure that left the run without a result, and returns the exit code for that.
 fn inconclusive(failure: &Failure) -> u8 {
     failure.report();
     INCONCLUSIVE
@@ -356,13 +357,13 @@ fn code_of(results: &CheckResults) -> u8 {
     }
 }
 
-/// The command that does the same once more, for a shell.
+/// The shell command that repeats this run.
 fn again(seed: u64) -> String {
-    // What `sudo` leaves in the environment.
+    // `sudo` sets this variable, so the repetition needs `sudo` too.
     let sudo = std::env::var_os("SUDO_COMMAND").map(|_| "sudo".to_owned());
     let mut words: Vec<String> =
         sudo.into_iter().chain(purlin_terminal::command_config::arguments()).collect();
-    // The results that one wants to repeat must not make room for those of the repetition.
+    // `--dir` is dropped, so that the repetition does not replace this run's results.
     if let Some(index) = words.iter().position(|word| word == "--dir") {
         words.drain(index..words.len().min(index + 2));
     }
@@ -384,10 +385,10 @@ fn free_folder(seed: u64) -> PathBuf {
     names.find(|name| !name.exists()).unwrap_or_default()
 }
 
-/// Whoever started this process tells it so to come to an end, also by ending itself.
+/// Ends the run early when stdin closes. The parent closes it at an interrupt, or by exiting.
 fn end_with_stdin(trigger: Trigger) -> Result<(), Failure> {
     let wait = move || {
-        // An error is an end as well.
+        // A read error counts as the end of stdin.
         let _ = std::io::stdin().read(&mut [0]);
         trigger.begin();
     };
@@ -402,7 +403,7 @@ fn enter(seed: u64) -> Result<u8, Failure> {
     let has_seed = std::env::args().any(|word| is_seed(&word));
     let more = more.into_iter().take(if has_seed { 2 } else { 4 });
     let mut inside = network::enter(words.chain(more))?;
-    // Closing it asks for an early end.
+    // Closing the child's stdin asks it to end early.
     let mut child_stdin = inside.stdin.take();
     block_on(async {
         let mut interrupts = Interrupts::listen()?;
@@ -496,7 +497,7 @@ impl TortureArgs {
         scenario.missing_flag(self.tiered, self.has_workload(STATE))
     }
 
-    /// The usual faults that a run did not have, for whatever reason: it says nothing about them.
+    /// A line that names the usual faults that the run did not inject, and so has not tested.
     fn not_injected(&self, results: &CheckResults) -> String {
         if self.cluster.is_some() || self.faults.iter().any(|name| name == NONE) {
             return String::new();
@@ -516,7 +517,8 @@ impl TortureArgs {
         }
     }
 
-    /// Of the faults those that this cluster can have. One that was asked for by name has to be possible.
+    /// Keeps the faults that this cluster supports. Fails if one that the user named is not
+    /// supported.
     fn possible<F: Copy>(
         &self,
         mut faults: Vec<F>,

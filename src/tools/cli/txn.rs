@@ -1,4 +1,4 @@
-//! `purlin txn …`.
+//! `purlin txn`: lists, describes and aborts transactions, including hanging ones.
 
 use super::coordinated::Listed;
 use purlin_base::env::clock::{Clock as _, SystemClock};

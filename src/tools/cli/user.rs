@@ -1,4 +1,4 @@
-//! `purlin user …`.
+//! `purlin user`: manages SCRAM users and their groups.
 
 pub(super) mod groups;
 
@@ -23,6 +23,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
+/// The command that shows the current state, which error messages suggest.
 const LOOK: &str = "purlin user list";
 
 /// Commands about SCRAM users.
@@ -104,7 +105,8 @@ pub(super) fn run(command: UserCommand) -> Result<(), Failure> {
     }
 }
 
-/// One line of text; a single line ending is not part of the password.
+/// Reads a password from a file of one line, or from stdin for `-`. A final line ending is not part
+/// of it.
 fn read_password(path: &Path) -> Result<Secret, Failure> {
     let invalid = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!("--password-file {}: {why}", path.display()))
@@ -114,7 +116,8 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
         _ => Box::new(std::fs::File::open(path).map_err(|error| invalid(&error))?),
     };
     let mut bytes = Zeroizing::new(Vec::new());
-    // UTF-16 takes up to twice the bytes, also for its mark, the line ending and one byte too many.
+    // The limit allows for UTF-16, a byte order mark, a line ending, and one more character to
+    // detect a password that is too long.
     let mut source = source.take(2 * (PASSWORD_BYTES_MAX as u64 + 4));
     source.read_to_end(&mut bytes).map_err(|error| invalid(&error))?;
     let text = encoding::decode(&bytes).map_err(|error| invalid(&error))?;
@@ -215,7 +218,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let name = args.name.as_str();
     let cluster = args.cluster.connect.cluster_to_change().await?;
-    // This may be the only super user.
+    // Deleting one's own user is refused, because it may be the only super user.
     if cluster.security().properties().any(|setting| setting == ("sasl.username", name)) {
         let cause = format!("you are logged in as {}", printable(name));
         return Err(Failure::new(cause, "log in as another administrator to delete this user"));
@@ -227,7 +230,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     }
     let filter =
         AclFilter { principal: Some(Principal::user(name).to_string()), ..Default::default() };
-    // A cluster without an authoriser lists none.
+    // A cluster without an authoriser fails this request, which counts as no ACLs.
     let acls = admin.acls(&filter).await.map_or(0, |acls| acls.len());
     let groups = admin.memberships().await?.unwrap_or_default().groups_of(name).count();
     args.confirm.ask_despite(risks::DELETE_USER, &format!("Delete user {name}?"))?;

@@ -128,7 +128,7 @@ async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
     Ok((rules, stored.is_enforced))
 }
 
-/// Create or Delete on the cluster covers every topic.
+/// Decides one request. Create or Delete on the cluster covers every topic.
 fn decide<'a>(
     policy: &Policy,
     enforced: Enforced<'a>,
@@ -143,7 +143,8 @@ fn decide<'a>(
     if is_covered { on_cluster } else { policy.decide(enforced, session, operation, resource) }
 }
 
-/// The controller's settings. Each node decides by its own, so a difference is reported.
+/// Reads the controller's authorizer settings. Each node decides by its own settings, so this warns
+/// of nodes that differ.
 async fn policy(admin: &Admin) -> Result<Policy, Failure> {
     let cluster = admin.describe_cluster().await?;
     let of = async |node| {

@@ -184,7 +184,8 @@ impl AclFlags {
         Ok(acls)
     }
 
-    /// Names match exactly. A Deny is removed only with `--deny`, because that grants access.
+    /// Builds the filters for `acl remove`, in which names match exactly. A Deny is removed only
+    /// with `--deny`, because removing it grants access.
     pub(super) fn to_remove(&self) -> Result<Vec<AclFilter>, String> {
         if self.principals().is_empty() && self.resources.all().is_empty() {
             return Err("name a --user, a --user-group or a resource; this would remove every ACL"

@@ -1,4 +1,4 @@
-//! `purlin acl …`.
+//! `purlin acl`: adds, removes, lists and checks ACLs.
 
 mod check;
 mod flags;
@@ -15,6 +15,7 @@ use purlin_terminal::output::Output;
 use purlin_terminal::text::counted;
 use serde::Serialize;
 
+/// The command that shows the current state, which error messages suggest.
 const LOOK: &str = "purlin acl list";
 
 /// Commands about ACLs.
@@ -119,14 +120,15 @@ fn state_risk(acls: &[Acl], permission: Permission, risk: Risk) {
     }
 }
 
-/// `--user` has always named a user, whatever its text.
+/// Warns of `--user Group:NAME`, which names a user and not a group.
 fn warn_of_groups_as_users(users: &[Principal]) {
     if users.iter().any(|user| user.name().starts_with(GROUP_PREFIX)) {
         warn("--user names a user, even if it begins with Group:; for a group, use --user-group");
     }
 }
 
-/// Only a warning depends on the cluster's answer, so a failure is ignored.
+/// Warns if there are ACLs for groups that the cluster does not enforce. A failed request is
+/// ignored, since only the warning depends on it.
 async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
     if acls.iter().any(|acl| acl.group().is_some())
         && let Ok(stored) = admin.memberships().await
@@ -135,7 +137,7 @@ async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
     }
 }
 
-/// Removing a user's ACLs must not pass for cutting it off.
+/// Warns that a user whose ACLs are removed still has the rights of its groups.
 async fn warn_of_memberships(admin: &Admin, users: &[Principal]) {
     let stored = admin.memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
     if stored.is_some_and(|stored| {
@@ -149,7 +151,8 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
     warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin().await?;
-    // Only for the count, so a failure must not prevent the change.
+    // The existing ACLs are read only to count duplicates, so a failure must not prevent the
+    // change.
     let principal = acls
         .first()
         .map(|acl| acl.principal.clone())
@@ -178,7 +181,8 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
         let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
         return Err(Failure::new("no ACL matches", next));
     }
-    // A forgotten --prefix must not pass for a revocation.
+    // Warn of matching ACLs that remain, so that a forgotten --prefix does not look like a
+    // revocation.
     let widen =
         |filter: &AclFilter| AclFilter { name_match: NameMatch::Selecting, ..filter.clone() };
     let mut others = matching(&admin, &filters.iter().map(widen).collect::<Vec<_>>()).await?;

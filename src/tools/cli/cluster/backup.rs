@@ -151,7 +151,7 @@ fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Dura
     text
 }
 
-/// `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
+/// Describes a snapshot's contents, as in `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
 pub(super) fn contents(summary: &Summary) -> String {
     let records = counted(summary.records as usize, "record");
     contents_with(summary, &format!("{records}, {}", bytes_for_people(summary.bytes)))

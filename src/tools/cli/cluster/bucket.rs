@@ -1,4 +1,5 @@
-//! `purlin cluster bucket …`.
+//! `purlin cluster bucket adopt|leave`: resolves a tiered storage bucket that is ahead of the
+//! cluster.
 
 use super::ClusterArgs;
 use purlin_base::types::Offset;
@@ -76,8 +77,8 @@ async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<
     })
 }
 
-/// A sentence for each partition that would lose records. One without a leader may. Fails if it
-/// belongs to a protected topic.
+/// Returns a sentence for each partition that would lose records. A partition whose end is unknown,
+/// as without a leader, is assumed to lose some. Fails if such a partition's topic is protected.
 async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
     let mut sentences = Vec::new();
     for (topic, partitions) in &effects.replaced {

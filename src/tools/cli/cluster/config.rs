@@ -123,7 +123,8 @@ fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
 struct Setting {
     key: String,
     value: Option<String>,
-    /// `broker`, `cluster`, `static` or `default`, by precedence.
+    /// Where the value comes from: `broker`, `cluster`, `static` or `default`, in order of
+    /// precedence.
     source: &'static str,
     nodes: Vec<NodeId>,
     /// Whether `set` can change it.
@@ -166,9 +167,9 @@ async fn get(args: GetArgs) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct Changed<'a> {
     key: &'a str,
-    /// Absent when it was removed.
+    /// The new value, or `None` if the setting was removed.
     value: Option<&'a str>,
-    /// Absent for the whole cluster.
+    /// The node whose setting changed, or `None` for the whole cluster.
     node: Option<i32>,
     changed: bool,
 }
@@ -179,7 +180,7 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
     let known = || purlin_settings::listed(purlin_settings::BROKER);
     let definition = |key: &str| known().find(|row| row.name() == key);
     let resource = Resource::Broker(args.node.map(NodeId));
-    // Brokers accept the removal of any key, so a misspelled one would pass for done.
+    // Brokers accept the removal of any key, so a misspelled one would seem to succeed.
     if let Some(ConfigChange::Delete(key)) =
         changes.iter().find(|one| definition(one.name()).is_none())
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)

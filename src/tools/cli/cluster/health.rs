@@ -1,4 +1,5 @@
-//! `purlin cluster health`: is all well, and if not, what exactly is degraded, and what still works.
+//! `purlin cluster health`: reports whether the cluster is healthy, what is degraded, and what
+//! still works.
 
 use super::{ClusterArgs, watch};
 use purlin_admin_api::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
@@ -13,7 +14,8 @@ use purlin_terminal::text::counted;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// As long as health waits for a silent node anyway.
+/// How long the check of the bootstrap addresses waits. The health check, which runs at the same
+/// time, waits as long for a silent node.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags of `cluster health`.
@@ -74,10 +76,10 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
     Ok((health, foreign_addresses::ADVICE.to_owned()))
 }
 
-/// The cures of the reasons, one on each line, and each once.
+/// Lists the remedies for the reasons of ill health, one per line and without duplicates.
 fn next_steps(health: &Health) -> String {
     let mut steps = Vec::new();
-    // It is only a warning, but it explains the replicas that are out of sync.
+    // A recovery throttle is only a warning, but it explains why replicas are out of sync.
     let throttle = health.findings.iter().find(|one| one.finding.code == RECOVERY_THROTTLED.name);
     let throttle = throttle.map(|one| Cause::Finding(one.node, one.finding.clone()).advice());
     let cures = health.reasons.iter().map(|reason| reason.cause.advice());

@@ -1,4 +1,4 @@
-//! `purlin cluster …`.
+//! `purlin cluster`: the commands that inspect or change the cluster as a whole.
 
 pub(super) mod backup;
 mod bucket;
@@ -76,7 +76,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
 struct Description {
     cluster: String,
     controller: Option<i32>,
-    /// Raft's term of the metadata group, and its committed end.
+    /// The Raft term of the metadata quorum. `metadata_end` is the quorum's high watermark.
     term: Option<i32>,
     metadata_end: Option<i64>,
     brokers: Vec<NodeRow>,

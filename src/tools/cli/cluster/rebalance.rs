@@ -1,4 +1,5 @@
-//! `purlin cluster rebalance`.
+//! `purlin cluster rebalance`: previews, starts, follows or cancels a rebalance, which the cluster
+//! runs by itself.
 
 use super::ClusterArgs;
 use crate::moves::{Copied, LOOK_EVERY, Reporter, progress_text, rate};
@@ -111,7 +112,7 @@ async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Fa
     struct Outcome {
         #[serde(flatten)]
         status: Status,
-        /// What a dry run finds now.
+        /// What another rebalance would still change.
         left: Option<Preview>,
     }
     let outcome = Outcome { status, left: admin.rebalance_preview().await.ok() };
@@ -185,7 +186,8 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// The node timeout, and a line for each node that is down or in maintenance, each full disk, and shared racks.
+/// Describes automatic healing: the node timeout, and a line for each node that is down or in
+/// maintenance, for each full disk, and for replicas that share a rack.
 fn healing_text(healing: &HealingStatus) -> String {
     let is_paused = healing.down.iter().any(|one| one.state == DownState::Paused);
     let mut lines = vec![match healing.node_timeout_ms {
@@ -243,7 +245,7 @@ fn preview_text(preview: &Preview) -> Result<String, Failure> {
     ))
 }
 
-/// What limits a plan, one line each.
+/// Lists the nodes, partitions and sizes that the plan could not take into account, one per line.
 fn exceptions(preview: &Preview) -> String {
     let mut lines = Vec::new();
     for row in preview.nodes.iter().filter(|row| !row.eligible) {

@@ -1,4 +1,4 @@
-//! `purlin cluster restore`.
+//! `purlin cluster restore`: loads topics from a backup, or from a cluster's tiered storage bucket.
 
 use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
 use purlin_backup::tier::{self, Listing, Tier};
@@ -157,7 +157,7 @@ async fn list(dir: &Location, transfer: &TransferArgs) -> Result<(), Failure> {
     with_progress(&transfer.cluster.output, work, listing_text).await
 }
 
-/// As `--at` reads it.
+/// Formats a time in a form that `--at` accepts.
 fn date(time: TimestampMs) -> String {
     jiff::Timestamp::from_millisecond(time.0)
         .map_or_else(|_| time.0.to_string(), |timestamp| format!("{timestamp:.3}"))
@@ -186,7 +186,7 @@ fn listing_text(listing: &Listing) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Which point, topics and offsets a restore from a tier gives.
+/// Describes the restore point, topics and offsets of a restore from tiered storage.
 fn statement(report: &RestoreReport) -> Result<String, Failure> {
     let Some(tier) = &report.tier else { return Ok(String::new()) };
     let basis = match (tier.at_ms.map(date), tier.point_ms.map(date)) {

@@ -76,7 +76,7 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
         return Err(Failure::new("no node reports its metadata version", "purlin cluster health"));
     };
     let versions = report.versions.clone();
-    // A node of the previous release does not know these.
+    // A node of the previous release reports no such settings, so take them from one that does.
     let current = reports.values().flatten().filter(|other| other.finalized == report.finalized);
     let kept = current.map(|other| &other.kept).find(|kept| !kept.is_empty());
     let latest = versions.iter().filter_map(|v| v.max).fold(MetadataVersion::LATEST, Ord::max);
@@ -124,7 +124,7 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     args.cluster.output.one(&status, |_| Ok(text))
 }
 
-/// A line for each setting.
+/// Formats a line for each setting in `kept`, starting with `verb`.
 fn listed(verb: &str, kept: &[String]) -> String {
     let lines: Vec<String> = kept.iter().map(|setting| format!("{verb} {setting}\n")).collect();
     lines.concat()

@@ -1,4 +1,5 @@
-//! `purlin cluster verify`: compares the replicas of each partition, and checks its objects.
+//! `purlin cluster verify`: compares the replicas of each partition, and checks its objects in
+//! tiered storage.
 
 use super::ClusterArgs;
 use futures::future::try_join_all;
@@ -50,7 +51,7 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
     let targets = admin.verify_targets(args.topic.as_deref()).await?;
     if let Some(topic) = args.topic.as_deref().filter(|_| targets.is_empty()) {
-        // Its error suggests a similar name.
+        // For an unknown topic, this lookup fails with an error that suggests a similar name.
         admin.topic(topic).await?;
         return Err(Failure::new("the topic has just been created", "run this command again"));
     }
@@ -68,7 +69,7 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
     failure(&rows).or_else(|| tier_failure(&rows)).map_or(printed, Err)
 }
 
-/// Each leader audits one partition at a time.
+/// Verifies all targets. Leaders work in parallel, each on one partition at a time.
 async fn verify_all(
     admin: &Admin,
     targets: &[Target],
@@ -113,7 +114,7 @@ fn count(rows: &[Row], status: Status) -> usize {
     rows.iter().filter(|row| row.outcome.status == status).count()
 }
 
-/// `6 partitions, 1.2 MB: 5 consistent, 1 diverged`.
+/// Sums up the results, as in `6 partitions, 1.2 MB: 5 consistent, 1 diverged`.
 fn summary(rows: &[Row]) -> String {
     let bytes = bytes_for_people(rows.iter().map(|row| row.outcome.bytes).sum());
     let mut text = format!("{}, {bytes}", counted(rows.len(), "partition"));
@@ -131,7 +132,7 @@ fn summary(rows: &[Row]) -> String {
     text
 }
 
-/// The gravest result, unless all is well.
+/// The failure for the most serious result, or `None` if no partition has a problem.
 fn failure(rows: &[Row]) -> Option<Failure> {
     let gravest_first = [
         (

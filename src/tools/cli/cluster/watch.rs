@@ -1,4 +1,4 @@
-//! `purlin cluster health --watch`.
+//! `purlin cluster health --watch`: repeats the health check, and prints each change.
 
 use super::health::{HealthArgs, as_text, assess};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -56,7 +56,7 @@ async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
     }
 }
 
-/// Keeps the connections between checks, and drops them after a failure.
+/// Runs one check. The connections are kept in `kept` between checks, and dropped after a failure.
 async fn check(args: &HealthArgs, kept: &mut Option<Arc<Cluster>>) -> Result<Health, Failure> {
     let cluster = match kept.take() {
         Some(cluster) => cluster,

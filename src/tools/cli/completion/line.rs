@@ -30,7 +30,7 @@ struct Word {
     kept: usize,
 }
 
-/// The last word is the one at the cursor, and may be empty.
+/// Splits a line into its finished words and the word at the cursor, which may be empty.
 fn split(line: &str) -> (Vec<String>, Word) {
     let mut words = Vec::new();
     let mut word = Word::default();
@@ -87,7 +87,7 @@ pub(super) struct Wanted {
     pub(super) kind: Kind,
     /// What precedes the name in its word, such as `--topic=`.
     pub(super) flag: String,
-    /// What is typed of the name.
+    /// The part of the name that has been typed.
     pub(super) start: String,
     /// The words that choose the cluster.
     pub(super) connection: Vec<String>,
@@ -95,7 +95,8 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// `connect` has the flags that choose a cluster.
+    /// Finds the name that is being typed at the end of `line`, if there is one. `connect` defines
+    /// the flags that choose a cluster.
     pub(super) fn at_end_of(line: &str, mut root: Command, connect: &Command) -> Option<Self> {
         root.build();
         let (words, word) = split(line);
@@ -106,7 +107,8 @@ impl Wanted {
         let mut operands = 0;
         let mut has_options = true;
         let mut pending = None;
-        // Variables may be set before the program's name. Ours may choose another cluster.
+        // A `PURLIN_` variable before the program's name may choose another cluster, so no names
+        // are offered.
         if words
             .iter()
             .take_while(|text| text.contains('='))
@@ -131,7 +133,7 @@ impl Wanted {
                 operands += 1;
             }
         }
-        // Their names are new, or are those of another cluster or of a backup.
+        // These commands take names that are new, or that belong to another cluster or a backup.
         let is_foreign =
             matches!(path[..], ["topic" | "mirror", "create"] | ["cluster", "restore"]);
         if !command.get_arguments().any(connects) || is_foreign {

@@ -16,10 +16,11 @@ use std::time::Duration;
 /// The shell is blocked for this long if the cluster does not respond.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The exit code that leaves a word to the generated part of the script.
+/// The exit code that tells the script to fall back to clap's generated completion.
 const NOT_A_NAME: u8 = 1;
 
-/// Names go into `COMPREPLY` as they are, because `compgen` would expand what a client chose.
+/// The addition to the bash script. Names go into `COMPREPLY` as they are, because `compgen` would
+/// expand shell syntax in a name that a client chose.
 const BASH: &str = r#"
 _purlin_with_names() {
     local names name
@@ -38,7 +39,7 @@ complete -F _purlin_with_names -o nosort -o bashdefault -o default purlin 2>/dev
     complete -F _purlin_with_names -o bashdefault -o default purlin
 "#;
 
-/// The first lines of the function `_purlin`.
+/// The replacement for the first line of the function `_purlin` in the zsh script.
 const ZSH: &str = r#"_purlin() {
     local names
     if names=$(purlin completion zsh --line="${(j: :)words[1,CURRENT-1]} $QIPREFIX$PREFIX" 2>/dev/null </dev/null); then
@@ -74,7 +75,7 @@ struct Typed {
     connect: Connect,
 }
 
-/// Completes the commands and flags of `purlin`, and returns the exit code.
+/// Prints the completion script, or with `--line` the matching names. Returns the exit code.
 pub(super) fn run(args: &CompletionArgs, purlin: clap::Command) -> Result<u8, Failure> {
     let text = match &args.line {
         None => script(args.shell, purlin),
@@ -99,7 +100,7 @@ fn script(shell: Shell, mut purlin: clap::Command) -> String {
     }
 }
 
-/// One on each line. A cluster that cannot be asked has none.
+/// The matching names, one per line. The list is empty if the cluster cannot be queried.
 fn candidates(wanted: &Wanted, shell: Shell) -> String {
     let lookup = async {
         tokio::time::timeout(LOOKUP_MAX, names(wanted)).await.unwrap_or_else(|_| Ok(Vec::new()))

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::mpsc;
 
-/// They would lead `purlin` or the application to another cluster.
+/// The variables that are removed from the command's environment, because they would lead `purlin`
+/// or the application to another cluster.
 const REMOVED: [&str; 6] = [
     "PURLIN_COMMAND_CONFIG",
     "PURLIN_HTTP_URL",
@@ -30,7 +31,7 @@ const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
 const WATCHDOG_WAIT: Duration = Duration::from_secs(5);
 const WATCHDOG_POLL: Duration = Duration::from_millis(2);
 
-/// Each with whether a key on the terminal has caused it.
+/// The signals that this process receives, each with whether a key on the terminal caused it.
 pub(super) struct Signals(mpsc::Receiver<(Signal, bool)>);
 
 impl Signals {
@@ -74,7 +75,8 @@ pub(super) async fn first_exit(children: &mut [Child]) -> io::Result<(usize, Exi
 
 pub(super) struct Command {
     child: Child,
-    /// Leads the command's process group. Without one, the command stays in ours, which may read the terminal.
+    /// The process that leads the command's process group, and ends the command if `dev` is killed.
+    /// It is absent in the foreground, where the command stays in our group to read the terminal.
     watchdog: Option<Child>,
 }
 
@@ -91,7 +93,7 @@ impl Command {
         // The empty name turns the user's current context off, so nothing warns that the variables override it.
         command.args(arguments).env("PURLIN_CONTEXT", "").envs(&cluster.environment);
         let run = format!("{}-{:08x}", std::process::id(), rng::positive_i32());
-        // Its input ends also if this process is killed.
+        // The watchdog waits for the end of its stdin, which also comes if this process is killed.
         let mut shell = watchdog(RUN_VARIABLE, &run);
         shell.process_group(0).stdin(Stdio::piped());
         let watchdog = if is_in_foreground() { None } else { shell.spawn().ok() };
@@ -111,10 +113,11 @@ impl Command {
                     return Ok(status.signal().map_or(status.code().unwrap_or(1) as u8, code_of));
                 }
             };
-            // A stopped command could not react.
+            // SIGCONT follows, because a stopped command could not react to the signal.
             for signal in [signal, Signal::CONT] {
                 let _ = match (getpgid(Some(pid)), &self.watchdog) {
-                    // The terminal has sent it to both, and a second one would abort the command's clean-up.
+                    // The terminal has already signalled the command, and a second signal would
+                    // abort its clean-up.
                     (Ok(group), _) if is_typed && group == getpgrp() => Ok(()),
                     (Ok(group), Some(leader)) if group == Pid::from_child(leader) => {
                         kill_process_group(group, signal)

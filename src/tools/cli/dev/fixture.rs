@@ -12,7 +12,8 @@ const POLL: Duration = Duration::from_millis(200);
 pub(super) struct Fixture(Pid);
 
 impl Fixture {
-    /// Call it before anything is printed, while the parent still waits for that.
+    /// Finds the parent that reads this process's output. Call it before anything is printed, while
+    /// the parent is still waiting.
     pub(super) fn find() -> Option<Self> {
         reading_parent().map(Self)
     }

@@ -108,7 +108,7 @@ fn topic(text: &str) -> Result<NewTopic, String> {
     })
 }
 
-/// What a fixture needs.
+/// The addresses and variables by which a command or a test fixture reaches the cluster.
 #[derive(Serialize)]
 struct Summary {
     bootstrap: String,
@@ -122,7 +122,7 @@ struct Summary {
 }
 
 impl Summary {
-    /// Also writes the files that the variables of a secure cluster name.
+    /// Describes the running nodes. For a secure cluster, it also writes the client settings files.
     fn of(nodes: &Nodes, seed: Option<u64>) -> Result<Self, Failure> {
         let first = nodes.started()[0].addresses.reachable();
         let bootstrap = nodes.bootstrap();
@@ -157,7 +157,7 @@ impl Summary {
     }
 }
 
-/// Returns the exit code.
+/// Runs the cluster, or one node with `--as-node`, and returns the exit code.
 pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     if args.as_node {
         return serve::run(args);
@@ -191,7 +191,8 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
                 Err(error) => {
                     Failure::plain(format!("cannot run {}: {error}", Path::new(program).display()))
                         .report();
-                    // As a shell does.
+                    // These are a shell's exit codes for a command that is missing or cannot be
+                    // run.
                     return Ok(if error.kind() == std::io::ErrorKind::NotFound {
                         127
                     } else {
@@ -252,10 +253,11 @@ async fn start(args: &DevArgs, settings: &Settings, nodes: &mut Nodes) -> Result
     Ok(())
 }
 
+/// Prints how to reach the cluster, as text or as one line of JSON.
 fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     if !matches!(args.output.format, Format::Table) {
-        // One line, because the reader gets no end of file.
+        // The JSON is one line, because the output stays open and the reader sees no end of file.
         writeln!(out, "{}", serde_json::json!(summary))?;
         return Ok(out.flush()?);
     }

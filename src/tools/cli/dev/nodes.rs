@@ -1,4 +1,4 @@
-//! The processes and the directory of a throw-away cluster. Both end with their owner.
+//! The processes and the directory of a throw-away cluster. Dropping `Nodes` removes both.
 
 use super::DevArgs;
 use super::chaos::{CLIENT_ID, Event, Met};
@@ -40,14 +40,16 @@ pub(super) struct Nodes {
     settings: Vec<String>,
     protocols: Option<String>,
     password: Option<String>,
-    /// With `--chaos`. Then the nodes log only if `PURLIN_LOG` is set.
+    /// The seed of `--chaos`. If there is one, the nodes log only if `PURLIN_LOG` is set.
     seed: Option<u64>,
     met: Met,
-    /// Then they ignore settings in the environment, which could name another cluster's address or bucket.
+    /// Whether the cluster serves tests. Its nodes then ignore settings in the environment, which
+    /// could name another cluster's address or bucket.
     is_for_tests: bool,
     children: Vec<Child>,
     started: Vec<Started>,
-    /// By index: the task that reads a process's reports, and returns how many connections it left open.
+    /// For each node's index, the task that reads its reports and returns how many connections it
+    /// left open.
     readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
     reservations: Vec<TcpSocket>,
 }
@@ -127,14 +129,16 @@ impl Nodes {
         if serve::has_reserved_ports(self.seed) {
             let Addresses { kafka, rpc, admin, registry, http } = started.addresses;
             let all = [kafka, rpc, admin].into_iter().chain(registry).chain(http);
-            // Without a reservation, a restart only fails if another program does take the port.
+            // A failed reservation is ignored, since it matters only if another program takes the
+            // port.
             self.reservations.extend(all.flat_map(reserve));
         }
         self.started.push(started);
         Ok(())
     }
 
-    /// This command again, in its own process group: Ctrl-C is for the user's command, which may still need the cluster.
+    /// Starts a node by running this command again with `--as-node`. It gets its own process group,
+    /// so that Ctrl-C does not stop the cluster while the user's command may still need it.
     fn spawn(&self) -> io::Result<Child> {
         let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
         arguments.insert(
@@ -229,7 +233,8 @@ impl Nodes {
     }
 }
 
-/// Returns how many of the application's connections were open when the process ended.
+/// Reads a node's reports until it ends. Returns how many of the application's connections were
+/// still open.
 async fn read_reports(
     stdout: pipe::Receiver,
     node: usize,
@@ -265,13 +270,14 @@ fn failed(index: usize, how: &str) -> Failure {
     Failure::new(format!("node {} {how}", index + 1), "PURLIN_LOG=info, for its log")
 }
 
-/// Keeps a node's port from other programs, also while the node is down. Connections are then refused.
+/// Binds a node's port, so that no other program takes it while the node is down. Connections to
+/// the port are refused during that time.
 fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
     socket.bind(address)?;
-    // Else any server could bind it too.
+    // With `SO_REUSEADDR` left on, any other server could bind the port too.
     socket.set_reuseaddr(false)?;
     Ok(socket)
 }
@@ -279,7 +285,7 @@ fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
 impl Drop for Nodes {
     fn drop(&mut self) {
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        // First, so that none reports the end of another as a fault.
+        // All nodes are frozen first, so that none reports the end of another as a fault.
         for child in &self.children {
             let _ = kill_process(Pid::from_child(child), Signal::STOP);
         }

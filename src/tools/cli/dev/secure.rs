@@ -17,7 +17,8 @@ pub(super) fn new_password() -> String {
     URL_SAFE_NO_PAD.encode(random::<24>())
 }
 
-/// For a node's first start. The password is also the secret by which the others join.
+/// The security options of a node's first start. The password is also the secret with which the
+/// other nodes join.
 pub(super) fn node_options(password: &str) -> Result<Options, Failure> {
     Ok(Options {
         is_secure: true,

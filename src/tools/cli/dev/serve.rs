@@ -44,7 +44,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// With the loopback address in place of all interfaces.
+    /// Replaces each wildcard address with the loopback address, so that a client can connect.
     pub(super) fn reachable(self) -> Self {
         let reach = |at: SocketAddr| {
             if at.ip().is_unspecified() { SocketAddr::new(LOOPBACK, at.port()) } else { at }
@@ -71,11 +71,11 @@ pub(super) struct Order {
     pub(super) cluster: String,
     pub(super) index: usize,
     pub(super) start: Start,
-    /// As `KEY=VALUE`.
+    /// The node's broker settings, each as `KEY=VALUE`.
     pub(super) settings: Vec<String>,
-    /// That of `--secure`. It is no argument, since other users can read those.
+    /// The password of `--secure`. It is passed on stdin, because other users can read arguments.
     pub(super) password: Option<String>,
-    /// That of `--chaos`.
+    /// The seed of `--chaos`.
     pub(super) seed: Option<u64>,
     /// The APIs of which `--chaos` has lost a response so far.
     pub(super) lost: Vec<String>,
@@ -99,7 +99,8 @@ pub(super) enum Report {
 }
 
 impl Report {
-    /// Not buffered, so that a kill loses no report of something that a client has seen.
+    /// Writes the report at once, so that a kill loses no report of something that a client has
+    /// seen.
     pub(super) fn print(&self) {
         let _ = io::stdout().write_all(format!("{}\n", serde_json::json!(self)).as_bytes());
     }
@@ -107,7 +108,8 @@ impl Report {
 
 pub(super) fn directory(cluster: &str) -> PathBuf {
     let path = std::env::temp_dir().join(format!("purlin-dev-{cluster}"));
-    // The command may change its working directory before it reads the client settings.
+    // The path is absolute, because the command may change its working directory before it reads
+    // the client settings.
     std::path::absolute(&path).unwrap_or(path)
 }
 
@@ -115,7 +117,8 @@ pub(super) fn data_dir(cluster: &str, index: usize) -> PathBuf {
     directory(cluster).join(format!("node-{}", index + 1))
 }
 
-/// Only Linux lets a listener share its port with a socket that gets no connections.
+/// Whether the ports stay reserved while a node is down: with `--chaos`, on Linux. Only Linux lets
+/// a listener share its port with a socket that gets no connections.
 pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
     seed.is_some() && purlin_base::env::platform::is_linux()
 }
@@ -142,7 +145,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     if lines.next().is_some() {
         node.map(RunningNode::stop).transpose()?;
     } else {
-        // It would report its vanishing peers and files as faults.
+        // Logging is turned off, or the node would report its vanishing peers and files as faults.
         loggers::set(loggers::levels().into_keys().map(|name| (name, Some("OFF"))).collect());
         node.into_iter().for_each(RunningNode::abandon);
         remove(&directory(&order.cluster));
@@ -150,7 +153,8 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Threads of the abandoned nodes may still be writing their last files.
+/// Removes the cluster's directory. It retries, because threads of the abandoned nodes may still be
+/// writing files.
 fn remove(directory: &Path) {
     for _ in 0..REMOVAL_ATTEMPTS_MAX {
         std::thread::sleep(REMOVAL_PAUSE);
@@ -172,7 +176,8 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         }),
         None => ip.is_unspecified().then(|| HostPort { host: LOOPBACK.to_string(), port: 0 }),
     };
-    // Without a reservation, the next fixture would take the usual ports of a node that is down.
+    // A `--chaos` fixture avoids the usual ports. If they are not reserved, the next fixture would
+    // take them while a node is down.
     let is_chaotic_fixture = args.chaos && args.output.format != Format::Table;
     let usual = |port| {
         SocketAddr::new(ip, if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 })
@@ -207,7 +212,8 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         } else {
             config.advertise.or(advertise.clone())
         };
-        // Whoever reaches the console reaches the Kafka port too.
+        // Showing records remotely exposes nothing new: whoever reaches the console reaches the
+        // Kafka port too.
         if !ip.is_loopback() && CONSOLE_REMOTE_RECORDS_ENABLE.given(&config.broker).is_none() {
             config.broker.set(CONSOLE_REMOTE_RECORDS_ENABLE.name, "true");
         }
@@ -247,7 +253,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
 }
 
 fn options(order: &Order, is_new: bool) -> Result<throwaway::Options, Failure> {
-    // A directory stays secure by itself.
+    // Only the first start needs the password, because a secure directory stays secure.
     let password = order.password.as_deref().filter(|_| is_new);
     let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ order.index as u64, &order.lost)) as _;
     Ok(throwaway::Options {

@@ -1,4 +1,5 @@
-//! `--set`: sorts Kafka's broker settings, so that those of a test container can be copied.
+//! `--set`: sorts broker settings into those of nodes, those of the cluster and those without
+//! effect, so that a Kafka test container's settings can be copied as they are.
 
 use purlin_client_core::admin::ConfigChange;
 use purlin_metadata::state::configs::belongs_to_cluster;
@@ -8,8 +9,8 @@ use purlin_settings::{BROKER, Setting, listed};
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::units::config_value;
 
-/// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
-/// and certificates are not here, because a test of security must not pass without them.
+/// Prefixes of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Login
+/// and certificate settings are not listed, because a security test must not pass without them.
 #[rustfmt::skip]
 const WITHOUT_EFFECT: &[&str] = &[
     "add.partitions.to.txn.", "background.threads", "broker.id", "cluster.id", "confluent.",
@@ -31,11 +32,12 @@ const WITHOUT_EFFECT: &[&str] = &[
 
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// As `KEY=VALUE`. The nodes check these, and suggest a name for one that is unknown.
+    /// The settings of each node, as `KEY=VALUE`. The nodes check these, and suggest a name for one
+    /// that is unknown.
     pub(super) of_nodes: Vec<String>,
-    /// Those that all nodes must agree on, and so are stored in the metadata.
+    /// The settings that all nodes must agree on, which are stored in the metadata.
     pub(super) of_cluster: Vec<ConfigChange>,
-    /// The group protocols. No other node takes this setting.
+    /// The value of `group.coordinator.rebalance.protocols`, which only the nodes of `dev` accept.
     pub(super) protocols: Option<String>,
 }
 
@@ -63,7 +65,8 @@ impl Settings {
         Ok(settings)
     }
 
-    /// A member of a KIP-848 group hears of a rebalance by its heartbeat, and a short one would miss it.
+    /// Shortens the heartbeat interval of KIP-848 groups, unless the user has tuned them. A member
+    /// learns of a rebalance from a heartbeat, and could otherwise miss a brief one.
     pub(super) fn hasten_heartbeats(&mut self) {
         if !self.of_nodes.iter().any(|setting| setting.trim_start().starts_with("group.consumer."))
         {
@@ -80,7 +83,7 @@ fn checked(key: &str, value: &str) -> Result<String, String> {
     Ok(value)
 }
 
-/// Kafka takes them in any case.
+/// Validates a list of group protocols. Like Kafka, it ignores upper and lower case.
 fn protocols(value: &str) -> Result<String, String> {
     let value = value.to_ascii_lowercase();
     let mut named = listed(BROKER).filter(|row| row.name() == REBALANCE_PROTOCOLS);
@@ -88,7 +91,8 @@ fn protocols(value: &str) -> Result<String, String> {
     Ok(value)
 }
 
-/// A key that is close to one of Purlin's is a misspelling.
+/// Whether a key can be ignored. One that is close to a setting of Purlin's is not, because it is
+/// probably a misspelling.
 fn has_no_effect(key: &str) -> bool {
     let mut names = definitions().map(Setting::name).chain([REBALANCE_PROTOCOLS]);
     WITHOUT_EFFECT.iter().any(|start| key.starts_with(start))

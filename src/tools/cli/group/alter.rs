@@ -1,4 +1,4 @@
-//! `purlin group alter`.
+//! `purlin group alter`: sets and resets the configs of a group.
 
 use super::changed;
 use crate::topic::changes_of;
@@ -52,7 +52,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         return Err(Failure::plain(format!("groups have no config '{key}'{near}")));
     }
     match admin.alter_group_configs(group, &changes, false).await {
-        // The usual hint is about topic configs.
+        // The default advice for this error is about topic configs.
         Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
             return Err(Failure::new(
                 error.to_string(),

@@ -1,4 +1,4 @@
-//! `purlin group describe`.
+//! `purlin group describe`: shows a group's offsets, lag and members.
 
 use super::{explained, position_columns, share_position};
 use purlin_admin_api::lag::GroupPosition;
@@ -35,12 +35,12 @@ struct Description {
     state: String,
     assignor: Option<String>,
     coordinator: i32,
-    /// Over all partitions in which it has committed.
+    /// The totals over all partitions in which the group has a position.
     #[serde(flatten)]
     total: GroupPosition,
     partitions: Vec<PartitionRow>,
     members: Vec<MemberRow>,
-    /// Those that are set; only for a share group.
+    /// The configs that are set on the group. Only a share group lists them.
     #[serde(skip_serializing_if = "Option::is_none")]
     configs: Option<Vec<ConfigRow>>,
 }
@@ -51,12 +51,12 @@ struct ConfigRow {
     value: Option<String>,
 }
 
-/// What only a share group has in a partition.
+/// The fields of a partition that only a share group has.
 #[derive(Serialize)]
 struct Shared {
-    /// Every record before it is finished.
+    /// The group has finished every record before this offset.
     start_offset: Option<i64>,
-    /// How many fetch from the partition.
+    /// How many members fetch from the partition.
     members: usize,
 }
 
@@ -83,9 +83,9 @@ struct MemberRow {
     client: String,
     host: String,
     instance: Option<String>,
-    /// `TOPIC:0,3`
+    /// The assigned partitions, as `TOPIC:0,3` for each topic.
     partitions: Vec<String>,
-    /// What it will have, while that differs.
+    /// The member's target assignment, while it differs from the current one.
     target: Option<Vec<String>>,
     #[serde(flatten)]
     tasks: Option<MemberTasks>,
@@ -170,7 +170,7 @@ async fn describe(
     info: GroupInfo,
 ) -> Result<Description, Failure> {
     let (partitions, configs) = if info.kind == SHARE {
-        // Reading configs takes a permission of its own.
+        // Reading configs needs its own permission, so a failure only leaves them out.
         let configs = admin.describe_group_configs(&info.group).await.ok().map(|all| {
             let set = all.into_iter().filter(|entry| entry.source == "group");
             set.map(|entry| ConfigRow { key: entry.name, value: entry.value }).collect()
@@ -207,7 +207,7 @@ async fn describe(
     })
 }
 
-/// `orders:0,3` for each topic.
+/// Formats partitions as one entry per topic, such as `orders:0,3`.
 fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (topic, partition) in partitions {
@@ -238,7 +238,7 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
                 STREAMS => vec!["member", "process", "host", "active_tasks", "standby_tasks"],
                 _ => vec!["member", "client", "host", "partitions"],
             };
-            // What is rarely so is shown only when it is.
+            // These columns are usually empty, so they are shown only if a member has a value.
             if description.members.iter().any(|row| row.target.is_some()) {
                 columns.push("target");
             }

@@ -1,4 +1,4 @@
-//! `purlin group …`.
+//! `purlin group`: the commands for consumer groups and share groups.
 
 mod alter;
 mod describe;
@@ -22,7 +22,7 @@ use purlin_terminal::failure::Failure;
 use purlin_terminal::output::printable;
 use serde::Serialize;
 
-/// Groups whose offsets are asked for at one time.
+/// How many groups' offsets `group list` requests at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 
 /// Commands about consumer groups and share groups.
@@ -81,13 +81,14 @@ struct GroupRow {
     /// `consumer` when the broker shares the partitions out, `classic` when a member does; or `share`.
     #[serde(rename = "type")]
     kind: Option<String>,
-    /// What the members do, such as `consumer` or `connect`; empty for mere offsets.
+    /// The protocol type, such as `consumer` or `connect`. It is empty if the group only has
+    /// offsets.
     protocol: String,
     state: Option<String>,
     coordinator: i32,
-    /// Partitions that it has committed offsets of.
+    /// The number of partitions in which the group has offsets.
     partitions: Option<usize>,
-    /// Over all of them.
+    /// The totals over those partitions.
     #[serde(flatten)]
     position: GroupPosition,
 }
@@ -100,7 +101,7 @@ fn position_columns(rows: impl Iterator<Item = GroupPosition> + Clone) -> Vec<&'
     [Some("lag"), age, deleted.then_some("deleted_unread")].into_iter().flatten().collect()
 }
 
-/// A share group has a lag of its own kind, and neither of the other figures.
+/// The position of a share group, which has a lag but no age or count of deleted unread records.
 fn share_position(lag: Option<i64>) -> GroupPosition {
     GroupPosition { lag, ..GroupPosition::default() }
 }
@@ -111,7 +112,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let groups = admin.list_groups().await?;
     let positions = PositionReader::new(&admin);
     let row = async |group: GroupListing| {
-        // A group may vanish between the two questions.
+        // A group may be deleted after it was listed, so errors leave its columns empty.
         let (partitions, position) = if group.kind.as_deref() == Some(SHARE) {
             let shared = admin.share_offsets(&group.group).await.ok();
             let lags = shared.iter().flatten().filter_map(|(_, at)| at.lag);
@@ -233,14 +234,14 @@ async fn delete_one(
     Ok(existed)
 }
 
-/// For [`explained`]: what a change of a group failed with.
+/// Returns the conversion, for [`explained`], of an error from a request that changes a group.
 fn changed(group: &str) -> impl FnOnce(Error) -> Failure {
     let look = format!("purlin group describe {}", shell_word(group));
     move |error| Failure::of_change(error, &look)
 }
 
-/// Says what an error about a group means, and what to do about it; leaves to `other` what is no matter
-/// of groups.
+/// Converts an error about a group into a failure with advice. `other` converts the errors that are
+/// not specific to groups.
 async fn explained(
     admin: &Admin,
     group: &str,
@@ -254,7 +255,7 @@ async fn explained(
             let group = printable(group);
             Failure::new(format!("group '{group}' does not exist{near}"), "purlin group list")
         }
-        // A commit from outside is answered with the second when there are members.
+        // A commit from a non-member gets `UnknownMemberId` if the group has members.
         Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => has_members(group, None),
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::new(
             format!("group '{group}' has members that read this topic"),
@@ -267,7 +268,7 @@ async fn explained(
     }
 }
 
-/// A group with members goes on where they are, whatever it is told.
+/// The failure for changing a group that has members, which would keep their own positions.
 fn has_members(group: &str, count: Option<usize>) -> Failure {
     let members = match count {
         Some(count) => purlin_terminal::text::counted(count, "member"),

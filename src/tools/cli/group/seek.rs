@@ -1,4 +1,4 @@
-//! `purlin group seek`.
+//! `purlin group seek`: changes the offsets of a group that has no members.
 
 use super::{changed, explained, has_members};
 use crate::selection::{self, Selection};
@@ -169,7 +169,7 @@ async fn skipped(
     partitions.iter().map(skip).collect()
 }
 
-/// The partitions that are meant, by topic.
+/// The partitions to change, by topic: those named, or else those in which the group has offsets.
 async fn chosen(
     admin: &Admin,
     topics: &[Selection],

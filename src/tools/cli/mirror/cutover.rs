@@ -34,7 +34,7 @@ pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<
     run(args, None, waive).await
 }
 
-/// The mirror as if it had only the chosen topics.
+/// Describes the mirror as if it had only the topics that match `patterns`, if there are any.
 async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
     let mut found = mirror.describe().await?;
     if !patterns.is_empty() {
@@ -45,6 +45,7 @@ async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Descr
     Ok(found)
 }
 
+/// Starts a promotion, or a failover if one is given, and waits until the topics accept writes.
 pub(super) async fn finish(
     mirror: &Mirror<'_>,
     patterns: &[glob::Pattern],
@@ -61,7 +62,7 @@ pub(super) async fn finish(
         let found = chosen(mirror, patterns).await?;
         match (found.state, &found.refusal) {
             (state, _) if state.is_open() => break Ok(found),
-            // The cluster gives up by itself.
+            // A cluster with a controller times out a promotion itself, so keep waiting.
             (State::Promoting, _)
                 if mirror.cluster.refresh(Some(&[])).await.is_ok()
                     && mirror.cluster.snapshot().controller.is_some() =>
@@ -104,7 +105,7 @@ pub(super) async fn run(
     problems.iter().for_each(|problem| warn(&printable(problem)));
     let mut list = before.readiness.clone();
     if is_planned && list.is_some() {
-        // Unlike a description, this list has the values and the commands that set them.
+        // Unlike the description's list, this one has the values and the commands that set them.
         let scope = Scope { topics: texts(&args.topics), waivers: Vec::new() };
         list = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(list);
     }
@@ -132,7 +133,8 @@ pub(super) async fn run(
     mirror.waive(waive, Vec::new()).await?;
     let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");
-    // A failover can overtake a promotion. An earlier one of other topics has not.
+    // A failover by someone else can overtake this promotion. Comparing the counts excludes topics
+    // that were failed over earlier.
     let [earlier, now] = [&before, &after].map(|mirror| {
         mirror.topics.iter().filter(|topic| topic.state == State::FailedOver).count()
     });

@@ -1,4 +1,6 @@
-//! `purlin mirror failback`: turns a mirror around. An interrupted run can be repeated.
+//! `purlin mirror failback`: reverses a mirror, so that the old source copies from this cluster. An
+//! interrupted run can be repeated. A partition's "fork" is the offset at which the two clusters'
+//! logs diverge.
 
 use super::{Mirror, Named, addresses, failback_plan, login};
 use crate::cluster::backup::{location, with_progress};
@@ -61,7 +63,7 @@ struct Outcome {
     saved_to: Option<String>,
     saved_records: u64,
     copied_afresh: Vec<String>,
-    /// `None` if the sizes are unknown.
+    /// What each topic saves and copies. It is `None` if the sizes are unknown.
     plan: Option<Vec<failback_plan::Row>>,
     dry_run: bool,
 }
@@ -161,7 +163,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     .await
 }
 
-/// A failback truncates the old source's topics, which then follow every deletion at the new one.
+/// Fails if a topic is protected at the old source. A failback truncates the topics there, and they
+/// then follow every deletion at the new source.
 async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
     for one in &mirror.topics {
@@ -173,7 +176,8 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
     Ok(())
 }
 
-/// A client that ignores leader epochs would skip the records that replace those it has read.
+/// Fails if a group still reads the topics at the old source. A client that ignores leader epochs
+/// would skip the records that replace those it has read.
 async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
     let ours = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
@@ -239,7 +243,7 @@ async fn starts_of(
     Ok(starts)
 }
 
-/// The steps that turn one mirror around.
+/// The steps that reverse one mirror.
 struct Turn<'a> {
     args: &'a Args,
     mirror: &'a Description,
@@ -247,7 +251,7 @@ struct Turn<'a> {
     new: &'a Mirror<'a>,
     /// The id of the cluster that becomes the source.
     cluster: String,
-    /// Of the mirror that the old source gets.
+    /// The settings of the reverse mirror, which the old source gets.
     settings: Settings,
 }
 
@@ -303,7 +307,8 @@ impl<'a> Turn<'a> {
         Command::Failback { settings, cluster, forks, starts, dry_run }
     }
 
-    /// `ends` are those of the old source.
+    /// Finds where each partition forks and where its backup starts. `ends` are the old source's
+    /// end offsets.
     async fn split(&self, ends: &TopicOffsets) -> Result<Split, Failure> {
         let mut split = Split::default();
         for topic in &self.mirror.topics {
@@ -319,7 +324,8 @@ impl<'a> Turn<'a> {
         Ok(split)
     }
 
-    /// The old source's ends, while it may still be written.
+    /// The old source's current high watermarks, which may still grow because it is not yet
+    /// read-only.
     async fn present_ends(&self) -> Result<TopicOffsets, Failure> {
         let bulk = Bulk::new(self.old.cluster.clone(), super::WAIT_MAX);
         let listed = bulk.admin.all_topics().await?.topics;
@@ -334,7 +340,7 @@ impl<'a> Turn<'a> {
         Ok(ends)
     }
 
-    /// Makes the old source's checks, and shows the plan. Changes nothing.
+    /// Has the old source check the failback in a dry run, and shows the plan. It changes nothing.
     async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
         let ends = self.present_ends().await?;
         let split = self.split(&ends).await?;
@@ -359,7 +365,7 @@ impl<'a> Turn<'a> {
             self.check_store().await?;
         }
         match failback_plan::read([self.old, self.new], &self.settings, &split).await {
-            // An older release cannot tell, which must not prevent the return.
+            // An older release cannot report the sizes, which must not prevent the failback.
             Err(Failure::Failed { cause, .. }) if site::is_unsupported(&cause) => {
                 warn(&format!("the size of this failback is unknown: {cause}"));
                 afresh
@@ -400,7 +406,8 @@ impl<'a> Turn<'a> {
         self.args.save.clone().map_or_else(default, Ok)
     }
 
-    /// Leaves at most an empty directory with its lock file.
+    /// Checks that the backup location is writable. This leaves at most an empty directory with its
+    /// lock file.
     async fn check_store(&self) -> Result<(), Failure> {
         open_store(&self.location()?).await?.close().await;
         Ok(())
@@ -421,7 +428,7 @@ impl<'a> Turn<'a> {
             ),
             without_access: true,
             allow_missing: false,
-            // These topics refuse writes, so any transaction is one of other topics.
+            // These topics refuse writes, so any open transaction belongs to other topics.
             allow_partial_transactions: true,
             without_schemas: self.mirror.without_schemas,
             starts,

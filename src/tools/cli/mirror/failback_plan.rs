@@ -1,4 +1,4 @@
-//! What a failback will save and copy, as it is shown beforehand.
+//! The preview of a failback: how much it will save and copy for each topic.
 
 use super::Mirror;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 #[derive(Serialize)]
 pub(super) struct Row {
     topic: String,
-    /// What only the old source has.
+    /// The records that only the old source has, and that are backed up.
     to_save: Size,
-    /// What the old source then fetches.
+    /// The records that the old source then fetches from the new one.
     to_copy: Size,
     /// Partitions that keep none of their records.
     partitions_afresh: usize,

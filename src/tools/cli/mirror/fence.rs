@@ -28,7 +28,8 @@ impl Fencing {
         if fences_source || self.keep_source {
             let command = || Command::FailoverWith { patterns: patterns.to_vec(), fences_source };
             match mirror.query(command).await {
-                // Such a release never fences.
+                // A release that does not know this request never fences, so a plain failover keeps
+                // the source too.
                 Err(Failure::Failed { cause, .. })
                     if self.keep_source && cause.contains(UNKNOWN_REQUEST) => {}
                 outcome => return outcome,
@@ -38,10 +39,10 @@ impl Fencing {
     }
 }
 
-/// Tells what the failover has decided, and how to decide otherwise.
+/// Describes whether the failover fenced the source, and how to change that.
 pub(super) fn outcome(mirror: &Description) -> String {
     if mirror.fences.is_empty() {
-        // An older cluster decides nothing at a failover.
+        // A cluster of an older release reports no fences.
         let is_open = mirror.topics.iter().any(|topic| topic.state == State::FailedOver);
         let text = "the source is not fenced; --fence-source does that\n";
         return if is_open { text.to_owned() } else { String::new() };

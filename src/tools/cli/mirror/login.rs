@@ -1,4 +1,5 @@
-//! Reads a client properties file into settings that need nothing of this machine.
+//! Reads a client properties file into a mirror's login. Files and variables that it refers to are
+//! resolved here, because the nodes cannot read them.
 
 use purlin_client_core::Security;
 use purlin_client_core::security::expanded;

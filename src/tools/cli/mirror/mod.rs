@@ -1,4 +1,4 @@
-//! `purlin mirror`.
+//! `purlin mirror`: the commands that manage the copying of another cluster, and the cut-over.
 
 mod cutover;
 mod failback;
@@ -159,7 +159,7 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Repeats a query while nodes fail.
+    /// Sends a command that is safe to repeat, and retries it while nodes fail.
     async fn query<T: DeserializeOwned>(
         &self,
         command: impl Fn() -> Command,
@@ -192,7 +192,7 @@ impl Mirror<'_> {
     }
 }
 
-/// Says so if a mirror keeps the topic read-only.
+/// The failure to report if a mirror keeps the topic read-only.
 pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
     let id = cluster.topic(topic)?.id;
     let all = api::ask::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;

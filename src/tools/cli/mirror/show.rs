@@ -29,12 +29,12 @@ pub(super) fn listed(title: &str, items: impl IntoIterator<Item = impl ToString>
     if lines.is_empty() { lines } else { format!("\n{title}:\n{lines}") }
 }
 
-/// A cause from the cluster, with each of its gaps on a line.
+/// Formats a refusal from the cluster, with each gap that it names on its own line.
 pub(super) fn refusal(cause: &str) -> String {
     Vec::from_iter(cause.split(api::GAP_SEPARATOR).map(printable)).join("\n")
 }
 
-/// The problems that are not on the list of items.
+/// The mirror's problems that its readiness list does not already show.
 pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
     let gaps = Vec::from_iter(
         mirror.readiness.iter().flat_map(|readiness| &readiness.items).map(ToString::to_string),

@@ -1,4 +1,5 @@
-//! `purlin mirror verify`: compares the records, and then reads the list of all other items.
+//! `purlin mirror verify`: compares the records with the source's, and then checks the readiness
+//! list for groups, schemas, access and settings.
 
 use super::show::listed;
 use super::{Mirror, Named, POLL, WAIT_MAX, texts};
@@ -26,14 +27,16 @@ pub(crate) struct Args {
     pub(super) mirror: Named,
 }
 
-/// The gaps, without the records that have arrived at the source since the comparison began.
+/// The items that count as differences. A topic that is only behind does not, since its records may
+/// have arrived at the source after the comparison began.
 fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
     list.items.iter().filter(|check| {
         check.state == ItemState::LeftOut || (check.is_gap() && check.kind() != "topic")
     })
 }
 
-/// Waits for the items that are behind, unless another one decides the outcome.
+/// Reads the readiness list. If `waits` is set, it polls for a limited time while the first gap is
+/// only behind.
 async fn settled(
     mirror: &Mirror<'_>,
     scope: &Scope,
@@ -66,7 +69,8 @@ async fn compare(
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
     let mut found = mirror.describe().await?;
     let id = purlin_base::env::rng::positive_i32();
-    // An older cluster has no list, and refuses the request that the flags need.
+    // An older cluster has no readiness list. With `--topic` or `--waive`, the newer request is
+    // sent anyway, and that cluster refuses it.
     let has_list = found.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
     found.topics.retain(|row| {
         args.topics.is_empty() || args.topics.iter().any(|pattern| pattern.matches(&row.topic))
@@ -102,7 +106,7 @@ async fn compare(
         records.differences.extend(left_out);
         return Ok((records, Readiness::default()));
     }
-    // Offsets never pass the copied records, so they can be whole only now.
+    // Group offsets never pass the copied records, so they can be complete only now.
     mirror.query::<Vec<String>>(|| Command::Sync).await?;
     let list = settled(mirror, &scope, records.differences.is_empty(), line).await?;
     let known = found

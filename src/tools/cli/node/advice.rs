@@ -124,6 +124,7 @@ impl<'a> Adviser<'a> {
         self.layout.brokers.iter().any(|broker| broker.id == node && broker.active)
     }
 
+    /// The step that makes another node usable: bring one back, or add one.
     fn get_another_node(&self) -> String {
         let nearest = self.others().min_by_key(|broker| !broker.active);
         nearest.map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.bring_back(broker.id).1)

@@ -1,4 +1,5 @@
-//! `purlin node can-stop`, and the asking that the guarded commands share with it.
+//! `purlin node can-stop`: asks whether the cluster can spare some nodes. `drain`, `maintenance`
+//! and `remove` use the same check.
 
 mod guard;
 mod older;
@@ -124,7 +125,7 @@ fn steps(cost: &StopCost) -> String {
     steps.concat()
 }
 
-/// Asks once. If the node cannot answer, the command works the answer out itself.
+/// Runs the stop check once. If the node does not support it, the command computes the result.
 pub(super) async fn query(admin: &Admin, question: &Question) -> Result<StopCheckResponse, Error> {
     let Some(json) = admin.stop_check(question).await? else {
         return older::response(admin, question).await;

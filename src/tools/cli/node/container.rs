@@ -1,4 +1,4 @@
-//! `purlin node container`: the image's own command.
+//! `purlin node container`: the default command of the container image.
 
 use super::or_init::init_or_join;
 use super::{InitFlags, NewNode, with_seeds};
@@ -9,10 +9,11 @@ use purlin_settings::config::{NodeFlags, StartMode};
 use purlin_terminal::failure::Failure;
 use std::ffi::OsString;
 
-/// In the image, flags of a node without a command are for this one, as in `docker run purlin --secure`.
+/// In the image, inserts `node container` if the arguments start with a node's flag instead of a
+/// command, as in `docker run purlin --secure`.
 pub(crate) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
-    // Every command has this flag.
+    // `--log-format` is skipped, because every command has it.
     let first = match words.next() {
         Some("--log-format") => words.nth(1),
         Some(word) if word.starts_with("--log-format=") => words.next(),

@@ -1,4 +1,5 @@
-//! `purlin node separate` and `purlin node confirm-move`: the two decisions about a copied directory.
+//! `purlin node separate` and `purlin node confirm-move`: make a copied data directory part of a
+//! new cluster, or let it replace its original.
 
 use super::recover::{DRY_RUN, Moved, Outcome, address, fates, or_none};
 use purlin_base::types::NodeId;
@@ -107,7 +108,7 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The commands that a dry run leads to.
+/// The text that ends a dry run: the commands that the user can run next.
 fn choices(args: &SeparateArgs, plan: &Plan) -> String {
     if plan.removed.is_empty() || !plan.survivors.is_empty() {
         return format!("{DRY_RUN}\n");

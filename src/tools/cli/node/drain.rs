@@ -1,4 +1,4 @@
-//! `purlin node drain`.
+//! `purlin node drain`: moves leadership away from a node, and keeps it away.
 
 use super::advice::Adviser;
 use super::can_stop::{Force, Guard};
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// How long leaderships may take to move.
 const MOVE_MAX: Duration = Duration::from_secs(30);
 
-/// How long to wait for a node's other flags.
+/// How long `unmark` waits for the node's configs, to learn whether its other flag is set.
 const HINT_MAX: Duration = Duration::from_secs(2);
 
 /// Flags of `node drain`.
@@ -95,26 +95,27 @@ pub(super) async fn mark(admin: &Admin, node: NodeId, flag: &str) -> Result<(), 
     admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))
 }
 
-/// Clears such a flag, and returns whether the node may lead now.
+/// Clears the drain or maintenance flag, and returns whether the node may lead now.
 pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
     let resource = Resource::Broker(Some(node));
     let change = [ConfigChange::Delete(flag.to_owned())];
     admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))?;
-    // What is preferred here comes back at once, and not at the controller's next look.
+    // The node gets its preferred leaderships back now, and not at the controller's next check.
     admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;
-    // The node may be down. The change is made, so that only costs the hint.
+    // The node may be down. The flag is already cleared, so a failure only affects the message.
     let configs = tokio::time::timeout(HINT_MAX, admin.describe_configs(&resource, false)).await;
     let configs = configs.ok().and_then(Result::ok).unwrap_or_default();
     let other = if flag == DRAIN { MAINTENANCE.name } else { DRAIN };
     Ok(!configs.iter().any(|entry| entry.name == other && entry.value.as_deref() == Some("true")))
 }
 
-/// A change of the node that failed, or whose outcome is unknown.
+/// Converts the error of a change to the node, whose outcome may be unknown.
 fn undecided(error: Error, node: NodeId) -> Failure {
     Failure::of_change(error, &format!("purlin node list, for the state of node {node}"))
 }
 
-/// Waits until the node leads nothing that another could lead, and names what it leads still.
+/// Waits, for at most `MOVE_MAX`, until the node leads nothing that another could lead. Returns the
+/// partitions that it still leads.
 pub(super) async fn wait(admin: &Admin, node: NodeId) -> Result<Vec<String>, Failure> {
     let line = StatusLine::new();
     let begun = Instant::now();
@@ -129,7 +130,8 @@ pub(super) async fn wait(admin: &Admin, node: NodeId) -> Result<Vec<String>, Fai
     }
 }
 
-/// How many partitions that the node leads others could lead; and the names of all that it leads.
+/// Returns how many of the partitions that the node leads have another in-sync replica, and the
+/// names of all that it leads.
 fn led(topics: &Snapshot, node: NodeId) -> (usize, Vec<String>) {
     let mut movable = 0;
     let mut names = Vec::new();

@@ -1,4 +1,4 @@
-//! `purlin node hold`: the chart's worker for an upgrade that finds a pod down.
+//! `purlin node hold`: the Helm chart's worker for an upgrade that begins while a pod is down.
 //!
 //! The chart gives the StatefulSet a `partition` together with its new template, so that Kubernetes
 //! deletes no pod. This command has the pods that are down updated first, and lets the rolling update
@@ -39,7 +39,7 @@ pub(crate) struct HoldArgs {
     revision: String,
 }
 
-/// Returns once the rolling update is free to go on. Until then, the pods keep serving.
+/// Returns once the rolling update may continue. Until then, the ready pods keep serving.
 pub(super) async fn run(args: HoldArgs) -> Result<(), Failure> {
     let api = Api::new(&args.scale_url, &args.credentials);
     let api = api.map_err(|error| Failure::plain(error.to_string()))?;

@@ -1,4 +1,5 @@
-//! What a pod of the chart asks of the API server: its StatefulSet, and that set's pods.
+//! The Kubernetes API client with which the Helm chart's hooks read and change their StatefulSet
+//! and its pods.
 
 use purlin_pipelines::http_client;
 use serde_json::{Value, json};
@@ -6,10 +7,11 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Every stop of a pod waits this long for an API server that does not respond.
+/// The timeout of a request. It is short, because an API server that does not respond delays every
+/// stop of a pod by this long.
 const API_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How often the owners of an object's fields are written back.
+/// How many attempts are made to restore an object's `managedFields`.
 const RESTORE_TRIES_MAX: usize = 5;
 const RESTORE_PAUSE: Duration = Duration::from_millis(500);
 
@@ -43,7 +45,7 @@ pub(super) struct StatefulSet {
     pub(super) is_on_delete: bool,
     /// How many pods have been ready for `minReadySeconds`.
     pub(super) available: u64,
-    /// It grows with each change of the specification.
+    /// The object's generation, which grows with each change of its specification.
     pub(super) generation: u64,
 }
 
@@ -93,18 +95,18 @@ impl Pod {
     }
 }
 
-/// A value in an object.
+/// A field of a Kubernetes object, and a value for it.
 struct Field {
-    /// A JSON pointer.
+    /// The field's location, as a JSON pointer.
     path: &'static str,
     value: Value,
 }
 
 enum Request {
     Get,
-    /// It has the options of the deletion.
+    /// A deletion, with its `DeleteOptions`.
     Delete(Value),
-    /// It has a JSON patch.
+    /// A change, as a JSON patch.
     Patch(Value),
 }
 
@@ -123,7 +125,8 @@ impl<'a> Api<'a> {
         Ok(Self { scale_url, credentials, client })
     }
 
-    /// The size, which is zero once the StatefulSet is deleted. It takes the least rights.
+    /// The StatefulSet's size, which is zero once it is deleted. This needs only the right to read
+    /// its scale.
     pub(super) async fn replicas(&self) -> Result<u64, ApiError> {
         let scale = self.call(self.scale_url, Request::Get).await?;
         Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0))
@@ -167,7 +170,8 @@ impl<'a> Api<'a> {
         self.change(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
     }
 
-    /// Changes a field of Helm's, and leaves it Helm's.
+    /// Sets the field `wanted` if the field `expected` has its value, and keeps Helm as the field's
+    /// owner.
     ///
     /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail with a
     /// conflict if it sets the field, and keep our value if it omits it. So a second patch restores
@@ -196,10 +200,10 @@ impl<'a> Api<'a> {
         changed.and(restored).map(drop)
     }
 
-    /// Returns the object. One that does not exist is null.
+    /// Sends a request and returns the object, which is null if it does not exist.
     async fn call(&self, url: &str, request: Request) -> Result<Value, ApiError> {
         let failed = |error| ApiError::Other(http_client::cause(error));
-        // Kubernetes renews the token.
+        // The token is read for each request, because Kubernetes rotates it.
         let token = std::fs::read_to_string(self.credentials.join("token"))
             .map_err(|error| ApiError::Other(format!("cannot read the token: {error}")))?;
         let request = match request {
@@ -230,7 +234,7 @@ impl<'a> Api<'a> {
     }
 }
 
-/// The namespace, in the API group `apps`.
+/// The URL of the StatefulSet's namespace, in the API group `apps`.
 fn namespace_url(scale_url: &str) -> &str {
     scale_url.rsplit_once("/statefulsets/").map_or(scale_url, |(start, _)| start)
 }

@@ -1,4 +1,4 @@
-//! `purlin node list`.
+//! `purlin node list`: shows each node's state, role, replicas and health findings.
 
 use purlin_admin_api::findings::{NO_CONTROLLER, READ_ONLY};
 use purlin_admin_api::health::is_ready;
@@ -13,7 +13,7 @@ use purlin_terminal::failure::Failure;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How long one node may take to tell of itself: a list must not hang on a node that is down.
+/// How long a node may take to respond, so that the list does not hang on a node that is down.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
@@ -30,7 +30,7 @@ pub(crate) struct NodeRow {
     pub(crate) version: Option<String>,
     pub(crate) leaders: usize,
     pub(crate) replicas: usize,
-    /// Offsets that its replicas are behind the high watermarks, all together.
+    /// The sum of the offsets by which its replicas are behind their high watermarks.
     pub(crate) lag: Option<i64>,
     /// The codes of its health findings.
     pub(crate) findings: Vec<String>,
@@ -55,15 +55,17 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
     args.output.rows(&columns, &rows)
 }
 
-/// Every node of the cluster, with what it tells of itself.
+/// Builds a row for every node of the cluster, including what each reports about itself.
 pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
-    // First, because it moves the client from a read-only node to the majority, if there is one.
+    // This request comes first, because it moves the client from a read-only node to the majority,
+    // if there is one.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());
     let (quorum, healing) = tokio::join!(quorum, admin.healing());
     let quorum = quorum.ok().and_then(Result::ok);
-    // Apache Kafka names any living broker as the controller: all of them pass changes on.
+    // The quorum's leader is preferred, because Apache Kafka names any live broker as the
+    // controller.
     let leader = quorum.as_ref().and_then(|quorum| quorum.leader);
     let controller = leader.or(cluster.controller);
     let all = cluster
@@ -86,7 +88,7 @@ pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
     Ok(rows)
 }
 
-/// Refines a node's state by what the cluster does about it.
+/// Refines a node's state if it is in maintenance, or is being or has been replaced.
 fn healing_state(
     healing: &HealingStatus,
     broker: &ClusterBroker,

@@ -1,4 +1,4 @@
-//! `purlin node maintenance`.
+//! `purlin node maintenance`: drains a node, and keeps it from being replaced while it is down.
 
 use super::can_stop::{Force, Guard};
 use super::{drain, name_some};

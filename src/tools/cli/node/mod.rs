@@ -1,4 +1,4 @@
-//! `purlin node …`.
+//! `purlin node`: the commands that start, inspect, stop, remove and recover nodes.
 
 mod advice;
 mod can_stop;

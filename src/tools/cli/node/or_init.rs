@@ -14,7 +14,7 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let is_own = |seed: &str| own.is_some() && address(seed) == own;
     let seeds =
         || seeds.iter().flat_map(|list| list.split(',')).filter(|seed| !seed.trim().is_empty());
-    // The node's own port would not respond before it has joined.
+    // The node's own address is left out, because it would not respond before the node has joined.
     let mut others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
     let counted = others.len();
     // `kubectl scale` adds pods without changing the seeds, and those may hold the cluster.
@@ -29,7 +29,8 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, launch)?)
 }
 
-/// Only the first seed creates a cluster, so that there is never a second.
+/// Creates the cluster if `is_first` and none exists, and otherwise joins. Only the first seed
+/// creates one, so that there are never two.
 pub(super) fn init_or_join(
     is_first: bool,
     flags: NodeFlags,
@@ -42,14 +43,15 @@ pub(super) fn init_or_join(
     let briefly = Launch { seeding: Seeding { is_patient: false, ..launch.seeding }, ..launch };
     loop {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), launch) {
-            // The directory is still untouched.
+            // The failed attempt has not touched the data directory, so the node can still join.
             Err(Error::ClusterExists { seed, .. }) => {
                 purlin_base::info!(seed, "a cluster exists already; joining it as a new node");
             }
             result => return result,
         }
         match settings::serve(StartMode::Join, flags.clone(), security.clone(), briefly) {
-            // That cluster may be gone, and the other seeds would then wait for this node.
+            // That cluster may be gone, and the other seeds would then wait for this node to create
+            // one, so start over.
             Err(error @ Error::NoSeedResponds { .. }) => purlin_base::warn!(%error, "trying again"),
             result => return result,
         }

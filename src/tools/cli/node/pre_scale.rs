@@ -1,8 +1,9 @@
-//! `purlin node pre-scale`: the chart's job before a rollback, or a sync of Argo CD.
+//! `purlin node pre-scale`: the Helm chart's job that removes the nodes of surplus pods before a
+//! rollback or an Argo CD sync.
 //!
 //! Those tools delete the external Service of a pod at once, while its node may still have the only
-//! replica of a partition. A broken cluster fails the job only if a pod that goes runs a node, since the
-//! rollback may be its cure.
+//! replica of a partition. If the cluster is broken, the job fails only if a surplus pod still runs
+//! a node, since the rollback may be what repairs the cluster.
 
 use super::can_stop::Guard;
 use super::pre_stop::Surplus;
@@ -20,12 +21,14 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// The search ends after this many pods in a row that run no node.
+/// How many pods are probed at once. The search ends at the first such batch in which none runs a
+/// node.
 const PODS_AT_ONCE: u32 = 16;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long a broken cluster delays its rollback.
+/// How long the job waits for a cluster that does not respond, if no surplus pod is running.
 const RESPONSE_MAX: Duration = Duration::from_secs(20);
-/// Leaves a part of Helm's default timeout of five minutes for the removal.
+/// How long the job waits for pods to restart. It leaves part of Helm's default timeout of five
+/// minutes for the removal.
 const RESTART_MAX: Duration = Duration::from_secs(90);
 /// How long the pods that have just restarted may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
@@ -122,6 +125,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     cluster.output.done(&result, &text)
 }
 
+/// Reports a failure, and warns that the rollback or sync continues despite it.
 fn go_on(despite: &Failure) {
     despite.report();
     warn(
@@ -129,7 +133,8 @@ fn go_on(despite: &Failure) {
     );
 }
 
-/// The certificates of the built-in CA. Before Argo CD's first sync there is no volume that has them.
+/// Fetches the certificates of the built-in CA from a seed, because no volume has them before Argo
+/// CD's first sync.
 async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failure> {
     let secret = Secret::read(secret_file).map_err(|error| Failure::plain(error.to_string()))?;
     let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;
@@ -144,8 +149,9 @@ async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failur
     Err(Failure::plain(format!("cannot get the cluster's CA: {}", causes.join("; "))))
 }
 
-/// A rollback often interrupts a rolling update, and replicas cannot move to a node that is down.
-/// Returns whether all pods that stay run their nodes. If not, the removal says whether the others are enough.
+/// Waits until all pods that stay run their nodes, and returns false on a timeout. A rollback often
+/// interrupts a rolling update, and replicas cannot move to a node that is down. After a timeout,
+/// the removal decides whether the running nodes are enough.
 async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
     let restarts = async {
         while !admin
@@ -159,7 +165,8 @@ async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
     timeout(RESTART_MAX, restarts).await.is_ok()
 }
 
-/// Whether each pod that stays runs a node. One that lost its volume also has a fenced predecessor.
+/// Whether each pod that stays runs a node. A pod that lost its volume also has a fenced earlier
+/// node at the same host, which is ignored.
 fn all_run(brokers: &[ClusterBroker], surplus: &Surplus<'_>) -> bool {
     let runs =
         |host: &str| brokers.iter().any(|broker| broker.address.host == host && !broker.fenced);

@@ -52,7 +52,8 @@ pub(super) struct Surplus<'a> {
 }
 
 impl Surplus<'_> {
-    /// A size of zero only pauses the cluster.
+    /// Whether the pod's ordinal is beyond the set's size. At size zero no pod is surplus, because
+    /// that only pauses the cluster.
     fn has_pod(&self, pod: &str) -> bool {
         let ordinal = pod.rsplit_once('-').filter(|(set, _)| *set == self.set);
         let ordinal = ordinal.and_then(|(_, ordinal)| ordinal.parse::<u64>().ok());
@@ -64,7 +65,7 @@ impl Surplus<'_> {
     }
 }
 
-/// The log of the pod. A message is not repeated.
+/// Appends messages to the pod's log, and skips one that equals the previous one.
 struct Log<'a> {
     path: &'a Path,
     last: Vec<u8>,
@@ -82,7 +83,7 @@ impl Log<'_> {
     }
 }
 
-/// Returns once the pod may stop. Kubernetes ends it with the pod's grace period.
+/// Returns once the pod may stop. Kubernetes kills the hook when the pod's grace period ends.
 pub(super) async fn run(args: PreStopArgs) -> Result<(), Failure> {
     let pod = std::env::var("POD_NAME").unwrap_or_default();
     let mut log = Log { path: &args.log, last: Vec::new() };
@@ -106,7 +107,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
         return Ok(());
     }
     let replicas = match api.replicas().await {
-        // The update that turns `scaleDown.drain` off takes this right away, and must still wait.
+        // An update that turns `scaleDown.drain` off revokes the right to read the size, but the
+        // pod must still wait for its turn.
         Err(error @ ApiError::Denied(_)) => {
             turn.wait(log).await;
             return Err(unknown(error));
@@ -122,7 +124,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     }
     log.write("this pod is scaled away; removing its node before it stops", None);
     let admin = connect(&args.cluster).await?;
-    // The pod goes in any case, so a refusal would only leave its replicas behind.
+    // The stop check is off, since the pod stops anyway and a refusal would leave its replicas
+    // behind.
     let guard = Guard::OFF;
     let choices =
         Choices { cluster: &args.cluster, lower_replication_factor: false, dry_run: false, guard };
@@ -152,7 +155,8 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     Ok(())
 }
 
-/// A pod that has never joined has no login, and must not wait for all of its grace period.
+/// Connects, and retries only for `CONNECT_MAX`. A pod that has never joined has no login, and must
+/// not wait for its whole grace period.
 async fn connect(cluster: &ClusterArgs) -> Result<Admin, Failure> {
     let began = Instant::now();
     loop {

@@ -8,7 +8,8 @@ use purlin_terminal::failure::Failure;
 use rustls::ClientConfig;
 use std::time::Duration;
 
-/// Below the timeout of the image's health check, so that the cause is shown.
+/// The timeout of the request. It is below that of the image's health check, so that the cause is
+/// shown.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 4 * 1024;
 
@@ -52,8 +53,8 @@ async fn query(client: &Client, address: &HostPort) -> Result<(u16, String), Str
     Ok((status, String::from_utf8_lossy(&body).trim().replace('\n', "; ")))
 }
 
-/// It takes any certificate, as Kubernetes' probes do: it sends no secret, and a node that is joining
-/// has only a temporary one. It ignores the proxy that a container's variables may name.
+/// Builds a client that accepts any certificate, as Kubernetes' probes do: it sends no secret, and
+/// a joining node has only a temporary certificate. It ignores any proxy in the environment.
 fn client() -> Result<Client, String> {
     let config = ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()

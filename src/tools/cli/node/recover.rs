@@ -1,4 +1,5 @@
-//! `purlin node recover`.
+//! `purlin node recover`: rebuilds a cluster from its survivors after the majority is lost for
+//! good.
 
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{ClusterId, NodeId, TopicPartition};
@@ -79,7 +80,7 @@ async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(
     args.output.one(&moved, |moved| Ok(moved.describe("Node", "recovered", &start_command(args))))
 }
 
-/// A stopped node's change to a cluster that descends from its own.
+/// The move of a stopped node to the cluster that was recovered or separated from its own.
 #[derive(Serialize)]
 pub(super) struct Moved {
     node: NodeId,
@@ -95,7 +96,8 @@ impl Moved {
         Self { node: node.identity().node_id, cluster, new_cluster, applied }
     }
 
-    /// `subject` precedes the node's id, and `kind` says how the new cluster was made.
+    /// Describes the move. `subject` precedes the node's id, and `kind` says how the new cluster
+    /// was made.
     pub(super) fn describe(&self, subject: &str, kind: &str, next_step: &str) -> String {
         let Self { node, cluster, new_cluster, applied } = self;
         format!(
@@ -179,7 +181,7 @@ fn next_steps(args: &RecoverArgs, outcome: &Outcome) -> String {
     text
 }
 
-/// Ascending numbers as `0-2,5`.
+/// Formats ascending numbers as ranges, such as `0-2` and `5`.
 fn ranges(numbers: &[i32]) -> Vec<String> {
     let range = |run: &[i32]| match run {
         [first, .., last] => format!("{first}-{last}"),

@@ -1,4 +1,4 @@
-//! `purlin node remove`.
+//! `purlin node remove`: drains a node, moves its replicas away, and unregisters it.
 
 use super::advice::Adviser;
 use super::can_stop::{Force, Guard};
@@ -26,7 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Rounds of planning: topics may come while the first plan is carried out.
+/// The most rounds of a removal. It repeats because topics may be created, or nodes may rejoin,
+/// while a round is carried out.
 const ROUNDS_MAX: usize = 10;
 
 /// How long an election may take, before or after the removal.
@@ -116,7 +117,7 @@ pub(super) async fn remove_hosts(
     is_named: &dyn Fn(&str) -> bool,
 ) -> Result<Outcome, Failure> {
     let mut removed = Vec::new();
-    // A pod that is restarted meanwhile can join again.
+    // This repeats, because a pod that restarts meanwhile can join again.
     for _ in 0..ROUNDS_MAX {
         let mut brokers = admin.describe_cluster().await?.brokers;
         brokers.retain(|broker| !removed.contains(&broker.id));
@@ -151,7 +152,8 @@ pub(super) async fn remove_hosts(
         }
         let ids: Vec<NodeId> = going.iter().map(|broker| broker.id).collect();
         args.guard.awaiting_moves().require(admin, &ids).await?;
-        // Otherwise replicas would move to a node that goes next. A lower factor needs those nodes, though.
+        // All are drained first, so that no replica moves to a node that is removed next. That is
+        // skipped if a factor must be lowered, which needs those nodes as targets.
         for broker in going.iter().filter(|_| too_large.is_empty()) {
             drain::mark(admin, broker.id, DRAIN).await?;
         }
@@ -163,7 +165,8 @@ pub(super) async fn remove_hosts(
     Err(Failure::new("nodes keep joining at these hosts", "stop them, and run this again"))
 }
 
-/// Each with whether it is internal.
+/// The topics with a partition that has more than `count` replicas, each with whether it is
+/// internal.
 async fn topics_with_more_replicas(
     admin: &Admin,
     count: usize,
@@ -179,8 +182,8 @@ async fn topics_with_more_replicas(
         .collect_tree())
 }
 
-/// The controller raises Purlin's own topics as nodes join, so they need no consent to follow the
-/// cluster down.
+/// Whether a topic is Purlin's own. The controller raises the replication factor of these as nodes
+/// join, so a removal may lower it without the user's consent.
 fn is_internal(topics: &BTreeMap<String, Arc<TopicInfo>>, name: &str) -> bool {
     name == PIPELINES_TOPIC || topics.get(name).is_some_and(|topic| topic.internal)
 }
@@ -248,7 +251,8 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
     Ok((result, text))
 }
 
-/// Names the right that both the stop check and the plan need, before either fails without it.
+/// Fails with clear advice if the user lacks Describe on the cluster, which both the stop check and
+/// the plan need.
 async fn require_describe(admin: &Admin) -> Result<(), Failure> {
     match admin.moving().await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -301,10 +305,10 @@ pub(super) async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<Quor
     tokio::time::timeout(ELECTION_MAX, led).await.ok()
 }
 
-/// Drains the node, and takes every replica off it. The drain also keeps the controller from
-/// raising the internal topics onto it again.
+/// Drains the node, and moves every replica off it. The drain also keeps the controller from adding
+/// replicas of the internal topics to it again.
 async fn vacate(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<(), Failure> {
-    // From here on nothing new is put there, and it leads only what it alone can lead.
+    // From here on the node gets no new replicas, and leads only what no other node can.
     drain::mark(admin, node, DRAIN).await?;
     let so_far = format!(
         "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
@@ -327,7 +331,7 @@ async fn vacate(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<(), Fa
     Ok(())
 }
 
-/// Waits for moves that others began off the node. Returns whether there were any.
+/// Waits for moves off the node that this command did not start. Returns whether there were any.
 async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failure> {
     let line = StatusLine::new();
     let mut waited = false;
@@ -343,7 +347,7 @@ async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failur
     }
 }
 
-/// Plans the moves. A refusal says `so_far`: what was done already.
+/// Plans the moves. `so_far` describes what has been changed already, for the message of a refusal.
 async fn plan(
     admin: &Admin,
     args: Choices<'_>,

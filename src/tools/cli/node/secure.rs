@@ -11,7 +11,8 @@ use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-/// The last third of a lifetime must cover a check and the listeners' reload.
+/// The shortest lifetime of a certificate. Its last third must be long enough for the renewal check
+/// and the listeners' reload.
 const CERTIFICATE_LIFETIME_S_MIN: i64 = 12;
 
 /// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
@@ -79,13 +80,14 @@ fn switch(flag: bool, name: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Absolute, because it is stored for later starts.
+/// The path from a flag or else a variable. It is made absolute, because it is stored for later
+/// starts.
 fn path(flag: Option<PathBuf>, name: &str) -> Result<Option<PathBuf>, Failure> {
     let given = flag.or(variable(name)?.map(PathBuf::from));
     Ok(given.map(std::path::absolute).transpose()?)
 }
 
-/// From the flag's file, or else from the variable `NAME_FILE` or `NAME`.
+/// Reads a secret from the flag's file, or else from the variable `NAME_FILE` or `NAME`.
 fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> {
     let file_name = format!("{name}_FILE");
     let direct = variable(name)?.filter(|_| flag.is_none()).map(Secret::new);
@@ -108,7 +110,7 @@ pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, S
     Some(span_ms / 1000).filter(|span_s| allowed.contains(span_s)).ok_or_else(outside)
 }
 
-/// It has to survive a line of `admin.properties`, which has no escapes.
+/// Checks that the password fits on one line of `admin.properties`, which has no escapes.
 fn checked_password(password: Secret) -> Result<Secret, Failure> {
     let text = password.expose();
     if text.is_empty()
@@ -134,7 +136,8 @@ fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
 }
 
 impl SecureFlags {
-    /// Reads the variables and the secrets' files.
+    /// Builds the security options from the flags, the environment variables and the secrets'
+    /// files.
     pub(super) fn options(self, creates_ca: bool) -> Result<Options, Failure> {
         let token = match self.token {
             Some(token) => Some(token),

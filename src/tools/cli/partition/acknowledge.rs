@@ -1,4 +1,4 @@
-//! `purlin partition acknowledge-loss`.
+//! `purlin partition acknowledge-loss`: clears the health findings about lost records.
 
 use crate::selection::{self, Selection};
 use purlin_client_core::Admin;

@@ -1,4 +1,4 @@
-//! `purlin partition elect`.
+//! `purlin partition elect`: runs preferred or unclean leader elections.
 
 use crate::confirm::Confirm;
 use crate::selection::{self, Selection};

@@ -1,4 +1,4 @@
-//! `purlin partition …`.
+//! `purlin partition`: the commands that reassign partitions, elect leaders and acknowledge losses.
 
 mod acknowledge;
 mod elect;

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 
-/// Enough for 100,000 partitions.
+/// The largest plan file, which is enough for 100,000 partitions.
 const FILE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 const EXAMPLE: &str =
     r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[1,2,3]}]}"#;
 
-/// Other keys, such as `log_dirs`, are ignored: a node has one data directory.
+/// A plan file. Other keys, such as `log_dirs`, are ignored, because a node has one data directory.
 #[derive(Deserialize)]
 struct Plan {
     version: Option<u32>,

@@ -19,9 +19,11 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+/// The command that shows the current state, which error messages suggest.
 const LOOK: &str = "purlin partition reassignments";
 
-/// Looks at a partition whose move has ended, before its replicas count as different.
+/// How often the replicas of a finished move are compared with the plan, before the move counts as
+/// superseded.
 const SETTLE_ROUNDS_MAX: usize = 25;
 
 /// Flags of `partition reassign`.
@@ -75,7 +77,7 @@ struct Row {
     /// The replicas of `from`, without those that a move in progress is adding.
     #[serde(skip)]
     original: Vec<NodeId>,
-    /// Absent for a cancellation.
+    /// The target replicas, or `None` for a cancellation.
     to: Option<Vec<NodeId>>,
     /// `planned`, `started`, `done`, `cancelled`, `superseded` or `failed`.
     state: &'static str,
@@ -134,7 +136,7 @@ fn lowering(rows: &[Row]) -> Option<String> {
     Some(format!("Lower {topic}-{partition} from {} replicas to {wanted}{others}?", original.len()))
 }
 
-/// Covers the moves that copy anything.
+/// Builds a throttle for the moves that add a replica. The others copy nothing.
 fn throttle_of<'a>(rows: impl Iterator<Item = &'a Row>, bytes_per_second: u64) -> Throttle {
     let mut throttle = Throttle::new(bytes_per_second);
     for row in rows {
@@ -207,7 +209,7 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
-/// Returns the first failure.
+/// Starts the moves, records each outcome in `rows`, and returns the first failure.
 async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failure> {
     let mut failure = None;
     let size = REASSIGNMENTS_PER_REQUEST_MAX;
@@ -239,14 +241,15 @@ async fn start_throttled(
         Ok(()) => Ok(start(admin, moves, rows).await),
         Err(failure) => Err(failure),
     };
-    // A partition that was moving before still is, and its entry ends with that move.
+    // Withdraw the throttle of moves that did not start. A partition that was already moving keeps
+    // its entry, which ends with that move.
     let unmoved = rows.iter().filter(|row| row.state != "started" && row.from == row.original);
     let unused = throttle_of(unmoved, bytes_per_second);
     unused.withdraw(admin).await;
     outcome
 }
 
-/// Waits for the started moves, and looks where they ended.
+/// Waits for the started moves, and marks each as done or superseded by its final replicas.
 async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
     let topic_partition = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
     let started =
@@ -289,7 +292,8 @@ struct MovingRow {
     partition: i32,
     adding: Vec<NodeId>,
     removing: Vec<NodeId>,
-    /// Both sum up the new replicas, and are absent if a node does not report its sizes.
+    /// This and `bytes_total` are sums over the new replicas. Both are `None` if a node does not
+    /// report its sizes.
     bytes_copied: Option<u64>,
     bytes_total: Option<u64>,
 }

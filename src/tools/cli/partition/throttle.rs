@@ -35,7 +35,8 @@ impl Throttle {
         Ok(())
     }
 
-    /// An earlier rate goes only once this one is in place, so that a running move is never free.
+    /// Sets the throttle. An earlier rate is deleted only after this one is in place, so that a
+    /// running move is never unthrottled.
     pub(super) async fn impose(&self, admin: &Admin) -> Result<(), Failure> {
         for (topic, partitions) in &self.topics {
             let resource = Resource::Topic(topic.clone());
@@ -67,11 +68,12 @@ impl Throttle {
         partitions.iter().map(|index| format!("{index}:{}", self.bytes_per_second)).collect()
     }
 
+    /// The change that appends this throttle's entries to a topic's list.
     fn listing(&self, partitions: &BTreeSet<i32>) -> ConfigChange {
         ConfigChange::Append(LIST.to_string(), self.entries(partitions).join(","))
     }
 
-    /// Deletes the other rates of these partitions, if `list` has any.
+    /// The change that deletes the other rates of these partitions, if `list` has any.
     fn replacing(&self, list: &str, partitions: &BTreeSet<i32>) -> Option<ConfigChange> {
         let is_replaced = |entry: &&str| {
             partition_rate(entry).is_some_and(|(index, rate)| {
@@ -82,7 +84,7 @@ impl Throttle {
         (!replaced.is_empty()).then(|| ConfigChange::Subtract(LIST.to_string(), replaced.join(",")))
     }
 
-    /// Keeps the entries of other moves.
+    /// The change that deletes this throttle's entries from `list`, and keeps those of other moves.
     fn unlisting(&self, list: &str, partitions: &BTreeSet<i32>) -> ConfigChange {
         let entries = self.entries(partitions);
         if list.split(',').all(|entry| entries.iter().any(|ours| ours == entry.trim())) {

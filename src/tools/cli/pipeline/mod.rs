@@ -1,4 +1,4 @@
-//! `purlin connect …`.
+//! `purlin connect`: the commands that run and manage pipelines.
 
 mod rewrite;
 mod run;
@@ -170,7 +170,8 @@ async fn recopy(args: RecopyArgs) -> Result<(), Failure> {
     args.cluster.output.done(&requested, &text)
 }
 
-/// An argument with a slash, or that ends in `.toml`, is a file.
+/// Returns a pipeline's name, and its definition if the argument is a file. An argument with a
+/// slash, or that ends in `.toml`, is a file.
 fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
     if argument.contains('/') || argument.ends_with(".toml") {
         let pipeline = load(Path::new(argument))?;

@@ -1,4 +1,4 @@
-//! `purlin connect rewrite`.
+//! `purlin connect rewrite`: rewrites the Parquet files of a table that some readers cannot open.
 
 use purlin_pipelines::{Rewrite, Rewritten};
 use purlin_terminal::connect::ClusterArgs;

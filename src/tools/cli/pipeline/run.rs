@@ -1,4 +1,4 @@
-//! `purlin connect run`.
+//! `purlin connect run`: runs one pipeline in this process, and shows its progress.
 
 use crate::topic::print_notice;
 use purlin_base::env::{shutdown, spawn};
@@ -104,14 +104,15 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
         print_notice(&ready);
     }
     if result.is_ok() {
-        // The lag was measured before the last commits.
+        // The lag is left out, because it was measured before the last commits.
         let status = Status { lag: None, ..report.status() };
         note(&format!("{name}: {}", progress(&status, started)));
     }
     result
 }
 
-/// `running: 12 records read, 3 written (1.2 kB), 40 records/s, lag 0 bytes`.
+/// Formats a status, as in `running: 12 records read, 3 written (1.2 kB), 40 records/s, lag 0
+/// bytes`.
 fn progress(status: &Status, started: Instant) -> String {
     let counts = status.counts;
     let mut text = format!(

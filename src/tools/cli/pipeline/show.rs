@@ -25,7 +25,8 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     if stuck_records > 0 {
         field("stuck", &(counted(stuck_records as usize, "record") + &blockage(stuck())));
     }
-    // An instance that has ended may have been followed by one that delivers.
+    // Only instances in the pipeline's state count, since one that has ended may have been followed
+    // by one that works.
     let current = statuses.iter().filter(|status| status.state == summary.state);
     let is_paused = stuck().any(|stuck| stuck.is_paused);
     let run = current.filter_map(|status| match is_paused {
@@ -68,7 +69,7 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     Ok(format!("{text}\n{}", tables.join("\n")))
 }
 
-/// What stuck records keep from being read, as the end of their line.
+/// The end of the `stuck` line, which says whether and where stuck records have paused reading.
 fn blockage<'a>(stuck: impl Iterator<Item = &'a Stuck>) -> String {
     let blocking: Vec<&Stuck> = stuck.filter(|stuck| stuck.blocks_reading).collect();
     if blocking.is_empty() {

@@ -1,4 +1,4 @@
-//! `purlin schema delete`.
+//! `purlin schema delete`: deletes a subject or a version, softly or permanently.
 
 use super::{Common, about, subject_name};
 use crate::confirm::Confirm;
@@ -31,15 +31,15 @@ pub(crate) struct DeleteArgs {
 pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
     let subject = args.subject.as_str();
     let registry = args.common.open_to_change().await?;
-    // Each number, with whether it is soft-deleted.
+    // These are the subject's version numbers, each with whether it is soft-deleted.
     let mut chosen = match registry.numbers(subject).await {
-        // Deleting needs no right to read.
+        // A user may have the right to delete, and none to read.
         Err(error) if error.is_forbidden() && args.number != Some(Selector::Latest) => None,
         result => Some(about(&registry, subject, result).await?),
     };
     let number = match args.number {
         Some(Selector::Number(number)) => Some(number),
-        // Resolved first: a repeated request must not delete the next one too.
+        // `latest` is resolved first, so that a retried request cannot delete a second version.
         Some(Selector::Latest) => {
             let latest = registry.version(subject, Selector::Latest, false).await;
             Some(about(&registry, subject, latest).await?.version)

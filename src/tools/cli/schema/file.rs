@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
 
-/// UTF-16 takes up to twice the bytes, and a carriage return doubles a line end.
+/// The largest schema file. It exceeds the limit on the text, because UTF-16 takes up to twice the
+/// bytes, and a carriage return doubles a line end.
 const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 2;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -67,8 +68,8 @@ pub(super) struct SchemaFile {
     references: Vec<Named>,
 }
 
-/// The jq filter that extracts a schema from a saved request or response. As JSON Schema, such an
-/// object is valid, and accepts every value.
+/// If the text is a saved registry request or response, returns the jq filter that extracts its
+/// schema. Such an object would otherwise pass as a JSON Schema that accepts every value.
 fn envelope(text: &str) -> Option<&'static str> {
     let root: Value = serde_json::from_str(text).ok()?;
     let is_schema =
@@ -80,7 +81,7 @@ fn envelope(text: &str) -> Option<&'static str> {
 }
 
 impl FileFlags {
-    /// `-` is stdin.
+    /// Reads a schema file, and determines its format. The path `-` is stdin.
     pub(super) fn read(&self, path: &Path) -> Result<SchemaFile, Failure> {
         let is_stdin = path.as_os_str() == "-";
         let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };

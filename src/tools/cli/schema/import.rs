@@ -1,4 +1,4 @@
-//! `purlin schema import`.
+//! `purlin schema import`: copies another registry's schemas, with their ids.
 
 use super::Common;
 use purlin_records::schema_client::import::{Contents, Plan};
@@ -10,7 +10,7 @@ use purlin_terminal::text::counted;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Problems that an error message lists.
+/// The most problems that one message lists.
 const LISTED_MAX: usize = 20;
 
 /// Flags of `schema import`.
@@ -38,7 +38,7 @@ pub(crate) struct ImportArgs {
     common: Common,
 }
 
-/// The URL may hold a password.
+/// Omits the arguments, because the URL may hold a password.
 impl std::fmt::Debug for ImportArgs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ImportArgs").finish_non_exhaustive()
@@ -124,7 +124,8 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), Failure> {
     args.common.output.done(&result, &text)
 }
 
-/// Returns the number of the source's subjects, and what was done.
+/// Plans the import and, unless it is a dry run, applies it. Returns the number of the source's
+/// subjects, and the plan.
 async fn copy(
     args: &ImportArgs,
     source: &Registry,

@@ -1,4 +1,4 @@
-//! `purlin schema …`.
+//! `purlin schema`: the commands for the cluster's schema registry, or an outside one.
 
 mod delete;
 mod file;
@@ -56,7 +56,7 @@ struct Common {
 }
 
 impl Common {
-    /// With another registry's URL, this needs no cluster.
+    /// Opens the registry. It connects to the cluster only if no outside registry is named.
     async fn open(&self) -> Result<Registry, Failure> {
         match self.registry.outside(&self.connect)? {
             Some(registry) => Ok(registry),
@@ -64,7 +64,8 @@ impl Common {
         }
     }
 
-    /// Names the context first, unless the command line names the registry.
+    /// Opens the registry for a change. It first prints the context, unless the command line names
+    /// the registry.
     async fn open_to_change(&self) -> Result<Registry, Failure> {
         if !self.registry.is_given() {
             self.connect.show_context()?;
@@ -87,7 +88,8 @@ pub(super) fn run(command: SchemaCommand) -> Result<(), Failure> {
     }
 }
 
-/// The result of a request about `subject`.
+/// Converts the result of a request about `subject`, adding advice if the subject or version is
+/// unknown.
 async fn about<T>(
     registry: &Registry,
     subject: &str,
@@ -99,7 +101,8 @@ async fn about<T>(
     }
 }
 
-/// An empty name would address another route.
+/// Parses a subject's name. An empty one is refused, because the URL would address another
+/// endpoint.
 fn subject_name(text: &str) -> Result<String, &'static str> {
     if text.trim().is_empty() { Err("a subject needs a name") } else { Ok(text.to_owned()) }
 }

@@ -97,7 +97,8 @@ fn row(version: &Version) -> Value {
     })
 }
 
-/// A subject's row. Its schema may be gone by now, or hidden from this user.
+/// The row of a subject's latest version. It has only the name if the schema is gone by now, or is
+/// hidden from this user.
 async fn latest_row(registry: &Registry, subject: String) -> Result<Value, Error> {
     let latest = async {
         if let Some(live) = optional(registry.version(&subject, Selector::Latest, false).await)? {
@@ -137,7 +138,7 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     args.common.output.rows(&columns[..if args.deleted { 5 } else { 4 }], &rows)
 }
 
-/// A numbered version is found also if it is soft-deleted.
+/// Fetches a version. One that is given by number is found even if it is soft-deleted.
 async fn find(registry: &Registry, subject: &str, version: Selector) -> Result<Version, Failure> {
     let found = registry.version(subject, version, version != Selector::Latest).await;
     about(registry, subject, found).await

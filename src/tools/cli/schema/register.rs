@@ -50,8 +50,8 @@ pub(crate) struct CheckArgs {
     common: Common,
 }
 
-/// What the schema does not do as it seems, and how it alters the values of `version`. Empty where the
-/// user may not read what that takes.
+/// Warnings about parts of the schema that do not work as they seem to, and about values that the
+/// change from `version` alters. Those that need a read that the user may not make are left out.
 async fn warnings(
     registry: &Registry,
     subject: &str,
@@ -83,7 +83,7 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let file = args.flags.read(&args.file)?;
     let registry = args.common.open().await?;
     let source = file.source(&registry, subject).await?;
-    // Only for the report: a user may register without the right to read.
+    // These lookups only serve the report, since a user may register without the right to read.
     let look_up = async || registry.look_up(subject, &source, args.normalize).await.ok().flatten();
     let before = match registry.look_up(subject, &source, args.normalize).await {
         Err(error @ (Error::Absent | Error::Unavailable(_))) => return Err(error.into()),

@@ -67,7 +67,8 @@ fn mode_named(text: &str) -> Result<Mode, String> {
     found.ok_or_else(|| format!("the modes are {}", Mode::ALL.map(Mode::name).join(", ")))
 }
 
-/// Settings may precede a subject's first schema, so an unknown name is no error.
+/// Warns if the subject has no schema. That is no error, since settings may precede its first
+/// schema.
 async fn warn_if_unknown(registry: &Registry, subject: Option<&str>) {
     let Some(subject) = subject else { return };
     if registry.versions(subject, true).await.is_err_and(|error| error.is_not_found()) {

@@ -1,4 +1,4 @@
-//! `purlin topic alter`.
+//! `purlin topic alter`: changes a topic's configs, partition count, pinning or replication factor.
 
 use super::{changes_of, refuse_unknown, with_key_suggestion};
 use crate::confirm::{Confirm, assess_configs};
@@ -14,7 +14,8 @@ use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
-/// Rounds of planning: a rebalance may change partitions between a plan and its start.
+/// The most rounds of planning. It repeats because a rebalance may change partitions between a plan
+/// and its start.
 const ROUNDS_MAX: usize = 3;
 
 /// Flags of `topic alter`.
@@ -66,16 +67,16 @@ pub(crate) struct AlterArgs {
     cluster: ClusterArgs,
 }
 
-/// What was changed; absent fields were not.
+/// The changes that were made. A field is `None` if it was not changed.
 #[derive(Serialize)]
 struct Altered<'a> {
-    /// Absent with `--all`.
+    /// The topic, or `None` with `--all`.
     topic: Option<&'a str>,
     configs: Vec<&'a str>,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
     pinned: Option<bool>,
-    /// Partitions whose replicas change.
+    /// The number of partitions whose replicas change.
     reassigned: usize,
 }
 
@@ -139,7 +140,8 @@ async fn replicate(
     let Some(wanted) = args.replication_factor else { return Ok(0) };
     let what = format!("raising or lowering to {wanted} replicas");
     if admin.metadata_version().await?.supports(Feature::GrowingReplication) {
-        // A factor that is refused is no choice, and must not end the topic's growth.
+        // The plan is checked first, so that a refused factor does not stop the topic's factor from
+        // growing as nodes join.
         plan(admin, topic, wanted).await?;
         let kept = admin.rebalance(&Order::KeepFactor { topic: topic.cloned() }).await;
         kept.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
@@ -166,8 +168,9 @@ async fn replicate(
     Ok(count)
 }
 
-/// The reassignments, and whether a rebalance ran while they were planned. Its moves are replaced, and
-/// so are those that only add replicas, which the controller starts when a node joins.
+/// Returns the reassignments, and whether a rebalance ran while they were planned. They replace
+/// that rebalance's moves, and also moves that only add replicas, which the controller starts when
+/// a node joins.
 async fn plan(
     admin: &Admin,
     topic: Option<&String>,

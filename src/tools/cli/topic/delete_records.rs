@@ -1,4 +1,4 @@
-//! `purlin topic delete-records`.
+//! `purlin topic delete-records`: deletes the records before an offset or a time.
 
 use crate::confirm::{Confirm, is_watched, state_all};
 use crate::selection::{self, Selection};
@@ -42,7 +42,7 @@ pub(crate) struct DeleteRecordsArgs {
 struct Row {
     topic: String,
     partition: i32,
-    /// The log start offset before and after.
+    /// The log start offset before the deletion. `to` is the one after it.
     from: Option<i64>,
     to: Option<i64>,
     deleted: bool,
@@ -104,7 +104,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     failure.map_or(Ok(()), Err)
 }
 
-/// A script gets only the refusal that its dry run would otherwise miss.
+/// Assesses what the deletion would destroy. Without a terminal, it only checks in a dry run
+/// whether the cluster would refuse.
 async fn assess(
     admin: &Admin,
     topic: &str,
@@ -148,7 +149,8 @@ fn no_quorum() -> Failure {
     )
 }
 
-/// A lost quorum shows in a lookup only as a leader that is unreachable or has no offset.
+/// Explains a failed offset lookup. It checks for a lost quorum, which a lookup shows only as a
+/// leader that is unreachable or has no offset.
 async fn lookup_failure(admin: &Admin, error: Error) -> Failure {
     if !error.is_retriable() {
         return error.into();

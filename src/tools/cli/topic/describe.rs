@@ -1,4 +1,4 @@
-//! `purlin topic describe`.
+//! `purlin topic describe`: shows a topic's partitions, replicas, offsets, sizes and configs.
 
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::types::NodeId;
@@ -41,19 +41,19 @@ struct PartitionRow {
     leader_epoch: i32,
     replicas: Vec<i32>,
     isr: Vec<i32>,
-    /// Replicas outside of the ISR that may lead all the same.
+    /// The eligible leader replicas: those outside the ISR that may still become leader.
     elr: Vec<i32>,
     offline: Vec<i32>,
-    /// Replicas that a move under way adds and removes.
+    /// The replicas that an ongoing move adds. `removing` has those that it removes.
     adding: Vec<i32>,
     removing: Vec<i32>,
     /// Whether a rebalance leaves its replicas alone.
     pinned: bool,
-    /// Whether its replicas are rebuilt and shed all the same.
+    /// Whether the pin is soft, so that replicas are still moved off a dead node or a full disk.
     soft_pin: bool,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
-    /// On the leader's disk.
+    /// The partition's size on the leader's disk.
     bytes: Option<i64>,
     #[serde(flatten)]
     tiers: Option<TierUsage>,
@@ -111,7 +111,7 @@ async fn partition_rows(
     let mut sizes: BTreeMap<(i32, i32), i64> = BTreeMap::new();
     let mut tiers: BTreeMap<i32, TierUsage> = BTreeMap::new();
     for node in cluster.snapshot().brokers.keys() {
-        // Sizes are a courtesy: a broker that does not tell them leaves a gap.
+        // Sizes are optional, so a broker that does not report them only leaves its cells empty.
         for (partition, bytes, usage) in admin.topic_usage(*node, topic).await.unwrap_or_default() {
             *sizes.entry((partition, node.0)).or_default() += bytes;
             if let Some(usage) = usage {
@@ -119,7 +119,7 @@ async fn partition_rows(
             }
         }
     }
-    // Brokers that know of no ELR or of no moves leave those columns empty.
+    // A broker that does not support these requests leaves their columns empty.
     let states = admin.partitions(&topic.name).await.unwrap_or_default();
     let moving = admin.moving().await.unwrap_or_default();
     let soft_pins = admin.soft_pins(&topic.name).await.unwrap_or_default();
@@ -152,7 +152,7 @@ async fn partition_rows(
     Ok(topic.partitions.iter().enumerate().map(row).collect())
 }
 
-/// Whether a column has anything to say of a partition.
+/// Tests whether a partition has a value in an optional column.
 type IsSo = fn(&PartitionRow) -> bool;
 
 fn describe_as_text(description: &Description, all: bool) -> Result<String, Failure> {
@@ -160,7 +160,7 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
     let internal = if description.internal { ", internal" } else { "" };
     let mut text = format!("topic {} (id {id}{internal})\n\n", description.topic);
     let mut columns = vec!["partition", "leader", "leader_epoch", "replicas", "isr"];
-    // What is rarely so is shown only when it is.
+    // These columns are usually empty, so they are shown only if a partition has a value.
     let rare: [(&str, IsSo); 6] = [
         ("elr", |row| !row.elr.is_empty()),
         ("offline", |row| !row.offline.is_empty()),

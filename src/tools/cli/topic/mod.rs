@@ -1,4 +1,4 @@
-//! `purlin topic …`.
+//! `purlin topic`: the commands that create, list, describe, alter and delete topics.
 
 mod alter;
 mod delete_records;
@@ -113,8 +113,8 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
     }
 }
 
-/// Says what was done: the only output of a command that changes something and shows no table. That
-/// nobody reads it is no failure of what was done.
+/// Prints a line on stdout. Write errors are ignored, because a closed pipe does not mean that the
+/// command's work failed.
 pub(super) fn print_notice(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -148,7 +148,8 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
         configs: configs.clone(),
     };
     let topics: Vec<NewTopic> = args.topics.iter().map(new_topic).collect();
-    // In a real run, each topic finds those before it in the cluster.
+    // A dry run checks the topics' total capacity here. In a real run, each topic's check counts
+    // those created before it.
     if args.dry_run && topics.len() > 1 {
         admin.check_capacity(&topics).await?;
     }
@@ -186,8 +187,8 @@ fn print_created(output: &Output, rows: &[CreatedRow]) -> Result<(), Failure> {
     output.rows(&["topic", "id", "partitions", "replication_factor", "created"], rows)
 }
 
-/// Adds the nearest key that exists to an error about a setting that does not. `look` shows whether
-/// a change of unknown outcome was made; a mere check needs none.
+/// Converts an error, and suggests the nearest key if a config is unknown. `look` is the command
+/// that shows whether a change of unknown outcome was made, and is `None` for a dry run.
 async fn with_key_suggestion<'a>(
     admin: &Admin,
     error: Error,
@@ -214,7 +215,7 @@ async fn with_key_suggestion<'a>(
     failure
 }
 
-/// Refuses to put a setting back that does not exist: brokers take that for done.
+/// Refuses to reset a config that does not exist, because brokers would report success.
 async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
     if keys.is_empty() {
         return Ok(());
@@ -237,7 +238,7 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
     all_configs(admin, any).await.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
 }
 
-/// A topic's configs, with those that Purlin lists only where they are set.
+/// A topic's configs, plus the defaults of those that Purlin lists only where they are set.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
     if admin.is_purlin().await? {
@@ -251,7 +252,7 @@ async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Fai
             read_only: false,
             documentation: Some(definition.doc.to_owned()),
         }));
-        // The sort is stable, so the cluster's entry stays.
+        // The sort is stable, so `dedup_by` keeps the cluster's entry and drops the default.
         entries.sort_dyn_by(|one, other| one.name.cmp(&other.name));
         entries.dedup_by(|one, other| one.name == other.name);
     }
@@ -327,7 +328,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
             purlin_terminal::failure::warn(&format!(
                 "topic '{name}' is internal: it holds {holds}"
             ));
-            // Otherwise the review asks.
+            // A typed command is confirmed by the review below, so only a script is asked here.
             if !super::confirm::is_typed() {
                 args.confirm.ask("Delete it?")?;
             }
@@ -366,9 +367,10 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     }
 }
 
-/// Runs `delete`, which takes whether to keep records that the bucket lacks, and returns what it
-/// lacks. A user at a terminal decides about such records, unless the assessment has already said
-/// that some are lacking; anyone else gets a warning.
+/// Runs a deletion that may include records which are not yet in the bucket. `delete` takes whether
+/// to keep such records, and returns its outcome and a description of them. A user at a terminal
+/// decides whether to delete them, unless the assessment has already warned of them. Anyone else
+/// gets a warning.
 async fn delete_saved<T>(
     confirm: &Confirm,
     assessment: &Assessment,
@@ -390,7 +392,7 @@ async fn delete_saved<T>(
     outcome
 }
 
-/// Whether the topic existed.
+/// Deletes one topic, and returns whether it existed.
 async fn delete_one(
     admin: &Admin,
     name: &str,

@@ -15,6 +15,7 @@ use purlin_terminal::output::printable;
 use purlin_terminal::text::counted;
 use std::collections::BTreeSet;
 
+/// The command that shows the current state, which error messages suggest.
 const LOOK: &str = "purlin user group list";
 const COLUMNS: [&str; 2] = ["group", "user"];
 
@@ -74,7 +75,7 @@ fn member_name(text: &str) -> Result<String, String> {
     check_member_name(name).map(|()| name.to_owned())
 }
 
-/// For a command that concerns groups. `stored` is from [`Admin::memberships`].
+/// Warns if the cluster does not enforce ACLs for groups. `stored` is from [`Admin::memberships`].
 pub(crate) fn warn_unless_enforced(stored: Option<&MembershipList>) {
     match stored {
         Some(list) if list.is_enforced => {}
@@ -120,7 +121,7 @@ async fn add(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let before = stored(&admin).await?;
     let wanted = args.memberships();
-    // A certificate's name has commas too.
+    // A name with `=` may be a certificate's distinguished name, in which commas are normal.
     if let Some(list) = args.users.iter().find(|user| user.contains(',') && !user.contains('=')) {
         warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
     }
@@ -139,7 +140,8 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let before = stored(&admin).await?.memberships;
     let unwanted = args.memberships();
-    // A misspelt name must not pass for a revocation.
+    // Nothing is removed if a name is unknown, so that a misspelling does not look like a
+    // revocation.
     if let Some(Membership { user, group }) =
         unwanted.iter().find(|one| before.binary_search(one).is_err())
     {

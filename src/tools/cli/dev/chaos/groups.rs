@@ -1,7 +1,8 @@
 //! Rebalances the application's groups, with the requests of an ordinary member.
 //!
-//! A group's turns alternate. In one, another member joins and leaves, as in a deploy, so partitions are revoked. In the
-//! next, one of the application's members is removed, as after a session timeout, so partitions are lost.
+//! Two kinds of rebalance alternate. In one, an extra member (the "visitor") joins and leaves, as
+//! in a deploy, so partitions are revoked. In the other, one of the application's members is
+//! removed, as after a session timeout, so partitions are lost.
 
 use super::met::Met;
 use super::{CLIENT_ID, report_for_clients};
@@ -25,9 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Further groups wait until one of these is empty.
+/// The most groups that are disturbed at once. Further groups wait until one of these is empty.
 const GROUPS_MAX: usize = 64;
-/// How long a visitor waits for the other members to make room.
+/// How long a visitor waits for the other members to give up partitions.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(10);
 const VISITOR_HEARTBEAT: Duration = Duration::from_millis(200);
 /// The default of `group.min.session.timeout.ms`.
@@ -39,6 +40,7 @@ const EPOCH_LEAVE: i32 = -1;
 const PLAIN_ASSIGNORS: [&str; 5] =
     ["range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"];
 
+/// The outcome of one attempt to rebalance a group.
 enum Turn {
     Taken,
     /// The group is rebalancing already.
@@ -63,7 +65,7 @@ pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infalli
     }
 }
 
-/// Returns the group's name once it has no members.
+/// Rebalances a group repeatedly, and returns its name once it has no members.
 async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> String {
     let mut random = Seeded::new(seed);
     let mut is_deploy = true;
@@ -80,7 +82,7 @@ async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> 
                 report_for_clients(&format!("cannot rebalance '{name}': {}", printable(&error)));
             }
         }
-        // Long enough for the group to settle, and to get work done.
+        // The pause is long enough for the group to settle and get work done.
         sleep(Duration::from_millis(5_000 + random.below(5_000))).await;
     }
 }
@@ -126,7 +128,7 @@ async fn rebalance(
     visited.unwrap_or(Ok(())).map(|()| Turn::Taken)
 }
 
-/// Whether the present members would notice one more.
+/// Whether a visitor can join this group and would make the present members rebalance.
 fn has_capacity_for_visitor(info: &GroupInfo) -> bool {
     let partitions: usize = info.members.iter().map(|member| member.partitions.len()).sum();
     match info.kind {
@@ -156,7 +158,8 @@ impl<'a> Group<'a> {
         topics.into_iter().map(Str::from).collect()
     }
 
-    /// A refusal is no error: the application may change its group at the same time.
+    /// Sends a request to the coordinator. An error code in the response is not a failure, because
+    /// the application may be changing its group at the same time.
     async fn call<R: Request>(
         &self,
         request: &R,
@@ -187,7 +190,8 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Joins, and returns once the others have made room. `id` is set as soon as there is a member to remove.
+    /// Joins the group, and returns once the visitor has an assignment. `id` is set as soon as
+    /// there is a member to remove.
     async fn visit(self, id: &mut Str) -> Result<(), Error> {
         if self.info.kind == "classic" {
             return self.visit_classic(id).await;
@@ -239,7 +243,8 @@ impl<'a> Group<'a> {
         *id = self.call(&join, |response| response.error_code).await?.member_id;
         join.member_id = id.clone();
         let joined = self.call(&join, |response| response.error_code).await?;
-        // As the leader it could assign nothing, and the others would wait for it.
+        // If the visitor is the leader, it stops here: it cannot compute an assignment, and the
+        // other members would wait for one.
         if joined.error_code.is_err() || joined.leader == *id {
             return Ok(());
         }
@@ -250,7 +255,7 @@ impl<'a> Group<'a> {
             ..Default::default()
         };
         self.call(&sync, |response| response.error_code).await?;
-        // So that the others get this assignment too.
+        // The pause lets the other members receive this assignment too.
         sleep(VISITOR_HEARTBEAT).await;
         Ok(())
     }

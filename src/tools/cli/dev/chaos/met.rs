@@ -1,4 +1,5 @@
-//! What the application has met, by the responses and connections that the nodes report.
+//! Counts the faults that the application has experienced, from the responses and connections that
+//! the nodes report.
 
 use super::{report, report_for_clients};
 use purlin_terminal::failure::warn;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// Members that have left stay until their group is found empty.
+/// The most members that are tracked. A member that has left stays until its group is found empty.
 const MEMBERS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,13 +41,14 @@ pub(in crate::dev) enum Event {
 
 #[derive(Default)]
 struct Tally {
-    /// Since the first fault of a node was announced.
+    /// Whether the first node fault has been announced.
     has_begun: bool,
-    /// Lines that wait for that, so that a seed repeats how the output begins. The first ends the wait.
+    /// Lines that are held back until then, so that the output of a seed always begins the same
+    /// way. The first lost response also brings that fault forward.
     held_back: Vec<String>,
     has_connected: bool,
     has_had_members: bool,
-    /// Those that have an assignment.
+    /// The members that have an assignment, each with the partitions or tasks that it owns.
     members: BTreeMap<Member, BTreeSet<String>>,
     lost: BTreeMap<String, usize>,
     broken: usize,
@@ -69,7 +71,7 @@ impl Tally {
                 }
                 *self.lost.entry(api).or_default() += 1;
             }
-            // Before any fault, it is about a topic that is just being created.
+            // A redirection before any fault only concerns a topic that is being created.
             Event::Redirected => self.redirected += usize::from(self.has_begun),
             Event::Assigned { member, owned } => {
                 let has_lost =
@@ -119,7 +121,7 @@ impl Tally {
     }
 }
 
-/// A handle to the tally.
+/// A shared handle to the tally of faults that the application has met.
 #[derive(Clone)]
 pub(in crate::dev) struct Met(watch::Sender<Tally>);
 
@@ -128,17 +130,17 @@ impl Met {
         Self(watch::Sender::new(Tally::default()))
     }
 
-    /// Nodes count from 1.
+    /// Records an event on `node`. Nodes are numbered from 1.
     pub(in crate::dev) fn record(&self, node: usize, event: Event) {
         self.0.send_modify(|tally| tally.record(node, event));
     }
 
-    /// A node was killed while the application had so many connections to it.
+    /// Counts the application's `connections` to a node that was killed as broken.
     pub(in crate::dev) fn add_broken(&self, connections: usize) {
         self.0.send_modify(|tally| tally.broken += connections);
     }
 
-    /// Call it after the announcement of each fault of a node.
+    /// Prints the lines that were held back. Call it after announcing each node fault.
     pub(super) fn begin(&self) {
         self.0.send_modify(|tally| {
             tally.has_begun = true;
@@ -146,7 +148,7 @@ impl Met {
         });
     }
 
-    /// Resolves once the application is at work.
+    /// Waits until the application has had a group member or has lost a response.
     pub(super) async fn first_use(&self) {
         self.until(|tally| tally.has_had_members || !tally.lost.is_empty()).await;
     }
@@ -169,11 +171,11 @@ impl Met {
     }
 
     async fn until(&self, condition: impl FnMut(&Tally) -> bool) {
-        // Fails only without a sender, and this is one.
+        // The wait fails only if no sender is left, and `self` is one.
         let _ = self.0.subscribe().wait_for(condition).await;
     }
 
-    /// The members of a group that has, or had, some.
+    /// The tracked members of a group, including those that have left.
     pub(super) fn members_of(&self, group: &str) -> Vec<Member> {
         self.0.borrow().members.keys().filter(|member| member.group == group).cloned().collect()
     }

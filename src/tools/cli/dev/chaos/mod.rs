@@ -18,7 +18,7 @@ use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Tells the requests of `dev` itself from the application's.
+/// The client id that distinguishes the requests of `dev` itself from the application's.
 pub(super) const CLIENT_ID: &str = "purlin-dev";
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +35,8 @@ pub(super) fn report(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos: {text}\n").as_bytes());
 }
 
-/// These faults depend on what the application does, so a seed does not repeat their order.
+/// Reports a fault that depends on what the application does, and whose order a seed therefore does
+/// not repeat.
 fn report_for_clients(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
 }
@@ -64,7 +65,7 @@ async fn fail_nodes(
     let mut round = Vec::new();
     let mut is_in_use = false;
     loop {
-        // In rounds, so that a short run meets each kind.
+        // Faults are drawn in rounds without repeats, so that a short run meets each kind.
         if round.is_empty() {
             round.extend(
                 [Fault::Kill, Fault::Stop]
@@ -85,7 +86,7 @@ async fn fail_nodes(
         match fault {
             Fault::MoveLeaders => {
                 announce("moving all leaders");
-                // The application may be deleting a topic.
+                // This can fail harmlessly, as when the application is deleting a topic.
                 if let Err(error) = move_leaders(admin).await {
                     report(&format!("some leaders stayed: {error}"));
                 }
@@ -129,6 +130,7 @@ async fn move_leaders(admin: &Admin) -> Result<(), Error> {
     results.into_iter().collect()
 }
 
+/// Waits until every replica of every partition is in sync.
 async fn recovery(admin: &Admin) {
     while !admin.all_topics().await.is_ok_and(|all| {
         all.topics

@@ -30,8 +30,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The APIs that move records or offsets. A lost join would only stall a group for a session timeout, and a
-/// lost CreateTopics would fail a test's set-up.
+/// The APIs whose responses may be dropped: those that move records or offsets. A lost join would
+/// only stall a group for a session timeout, and a lost CreateTopics would fail a test's set-up.
 const LOSABLE: [ApiKey; 7] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -42,7 +42,8 @@ const LOSABLE: [ApiKey; 7] = [
     ApiKey::ShareAcknowledge,
 ];
 
-/// Between two lost responses of one API and node. Clients back off from a node that drops them more often.
+/// The shortest time between two lost responses of one API on one node. Clients back off from a
+/// node that drops them more often.
 const PAUSE_MS_MIN: u64 = 5_000;
 const PAUSE_MS_SPREAD: u64 = 10_000;
 
@@ -58,7 +59,7 @@ pub(in crate::dev) struct NodeTap(Mutex<Schedule>);
 #[derive(Debug)]
 struct Schedule {
     random: Seeded,
-    /// For each of [`LOSABLE`].
+    /// When the next response of each API in [`LOSABLE`] is to be lost.
     due: [Instant; LOSABLE.len()],
 }
 
@@ -74,8 +75,8 @@ impl Schedule {
 }
 
 impl NodeTap {
-    /// `lost` names the APIs of which the application has lost a response. Of the others, the first is lost,
-    /// so that the shortest command meets a fault, however late it begins.
+    /// `lost` names the APIs of which the application has already lost a response. For each other
+    /// API the first response is lost, so that even the shortest command meets a fault.
     pub(in crate::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
             Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
@@ -87,7 +88,7 @@ impl NodeTap {
         Self(Mutex::new(schedule))
     }
 
-    /// False if another connection has taken this turn meanwhile.
+    /// Claims the loss that is due for an API. Returns false if another connection has claimed it.
     fn take_turn(&self, slot: usize) -> bool {
         let mut schedule = self.0.lock();
         let is_due = schedule.is_due(slot);
@@ -117,7 +118,8 @@ impl TappedConnection for Client {
         let header = RequestHeader::decode(&mut body).ok()?;
         let api = header.api_key;
         let client = header.client_id.as_deref().unwrap_or_default();
-        // Probes and idle bootstrap connections send nothing else.
+        // These two APIs are ignored, because probes and idle bootstrap connections send nothing
+        // else.
         if matches!(api, ApiKey::ApiVersions | ApiKey::Metadata)
             || NOT_THE_APPLICATION.contains(&client)
         {
@@ -160,7 +162,7 @@ impl Drop for Client {
 
 /// What a response means to its client.
 enum Meaning {
-    /// Records or offsets have moved, unless it has errors.
+    /// The response transfers records or confirms offsets, unless it has errors.
     Progress,
     Membership(Event),
 }
@@ -169,7 +171,7 @@ struct Exchange {
     version: i16,
     body: Reader,
     response: Bytes,
-    /// Those of the response, once it is decoded.
+    /// The error codes in the response, once it is decoded.
     errors: Vec<ErrorCode>,
 }
 
@@ -188,7 +190,8 @@ impl Exchange {
         self.errors.iter().any(|code| codes.contains(code))
     }
 
-    /// `owned` is the member's new assignment, if the response has one.
+    /// Turns a response to a group member into an event. `owned` is the member's new assignment, if
+    /// the response has one.
     fn membership(
         &self,
         group: &str,
@@ -238,8 +241,9 @@ impl Exchange {
         }
     }
 
-    /// A classic member loses partitions only by an error, and a share group's member holds none exclusively.
-    /// Their assignments are therefore reported as empty.
+    /// Interprets the responses of the group protocols. The assignments of classic and share
+    /// members are reported as empty, because a classic member loses partitions only by an error,
+    /// and a share member holds none exclusively.
     fn meaning_to_member(&mut self, api: ApiKey) -> Option<Meaning> {
         match api {
             ApiKey::SyncGroup => {

@@ -1,5 +1,5 @@
-//! The stop check of `drain`, `maintenance` and `remove`. It refuses where waiting would help,
-//! and where it gets no response.
+//! The stop check of `drain`, `maintenance` and `remove`. It refuses the command if waiting would
+//! lower the cost of the stop, or if the check gets no response.
 
 use super::{name, poll, steps, words};
 use purlin_base::protocol::ErrorCode;
@@ -9,9 +9,10 @@ use purlin_metadata::state::stop_cost::{Absence, Question, StopCheckResponse, St
 use purlin_terminal::failure::Failure;
 use std::time::{Duration, Instant};
 
-/// Covers the last moments of a node that has just started.
+/// How long the check waits by default, so that a node that has just started can catch up.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Covers an election, and a busy node that misses a roll call.
+/// How long the check waits for an uncertain result to clear, as during an election or when a busy
+/// node misses a roll call.
 const UNCERTAINTY_MAX: Duration = Duration::from_secs(20);
 
 /// The flag that overrides the check.
@@ -45,12 +46,13 @@ impl Guard {
         Self { timeout, ..self }
     }
 
-    /// For a removal, which must be able to resume while its own moves go on.
+    /// Ignores costs that only await ongoing moves, so that a removal can resume during its own.
     pub(crate) fn awaiting_moves(self) -> Self {
         Self { awaits_moves: true, ..self }
     }
 
-    /// Fails if the cluster can spare these nodes better later, or if that cannot be told.
+    /// Fails if stopping these nodes has a cost that waiting would avoid, or if the cost is
+    /// unknown.
     pub(crate) async fn require(self, admin: &Admin, nodes: &[NodeId]) -> Result<(), Failure> {
         if !self.is_on {
             return Ok(());
@@ -65,8 +67,9 @@ impl Guard {
         }
     }
 
-    /// The refusal that is due if another node went into maintenance since [`Self::require`].
-    /// Of two commands that mark nodes at once, at least the later finds it, or gets no response.
+    /// Returns a refusal if another node went into maintenance since [`Self::require`]. If two
+    /// commands mark nodes at once, at least the later one sees the other's mark, or gets no
+    /// response and refuses too.
     pub(crate) async fn concurrent_maintenance(
         self,
         admin: &Admin,
@@ -90,7 +93,8 @@ impl Guard {
         has_other_in_maintenance.then(|| refusal(&question.target, &cost.avoidable()))
     }
 
-    /// What is still worth waiting for. A silent node soon either responds or is fenced.
+    /// Describes the obstacle that is still worth waiting for, if any. A silent node is awaited
+    /// beyond the timeout, because it soon either responds or is fenced.
     fn obstacle(self, response: &StopCheckResponse, waited: Duration) -> Option<String> {
         match response {
             StopCheckResponse::Known { cost, .. } => {
@@ -115,7 +119,7 @@ impl Guard {
     }
 }
 
-/// The cost that the check found. Without one, the command must stop.
+/// The cost that the check found. Fails if the check could not determine it.
 fn cost_of(
     target: &Target,
     outcome: Result<StopCheckResponse, Error>,
@@ -138,7 +142,7 @@ fn cost_of(
                 Some(ErrorCode::ClusterAuthorizationFailed) => {
                     "have an administrator grant this user Describe on the cluster"
                 }
-                // Only the check that the command works out itself reads the topics' settings.
+                // Only the fallback check for older clusters reads the topics' configs.
                 Some(ErrorCode::TopicAuthorizationFailed) => {
                     "have an administrator grant this user DescribeConfigs on the topics"
                 }

@@ -15,7 +15,8 @@ pub(super) async fn response(
     admin: &Admin,
     question: &Question,
 ) -> Result<StopCheckResponse, Error> {
-    // First, so that Apache Kafka and a user without rights get an error, and no doubt about the quorum.
+    // This comes first, so that Apache Kafka and a user without rights give an error, and not an
+    // unknown quorum.
     admin.rebalance_status().await?;
     let mut running = admin.describe_cluster().await?.brokers;
     running.retain(|broker| !broker.fenced);
@@ -24,7 +25,7 @@ pub(super) async fn response(
     let Some(call) = RollCall::take(&expected, describe).await else {
         return Ok(StopCheckResponse::without_quorum());
     };
-    // Any of them may answer the requests below.
+    // Any running node may answer the requests below, so all must have current metadata.
     for (node, report) in admin.reports(&running).await {
         if report.is_some_and(|report| report.applied_count < call.quorum.applied_count) {
             return Ok(StopCheckResponse::Unknown(format!("node {node} is behind the controller")));

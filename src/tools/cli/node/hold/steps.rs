@@ -12,37 +12,40 @@ use super::super::kubernetes::{Pod, StatefulSet};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A pod that has been unready for less may be starting, or may only have missed some probes.
+/// How long a pod must be unready to count as down. Before that it may be starting, or may only
+/// have missed some probes.
 const UNREADY_MIN: Duration = Duration::from_secs(20);
-/// Helm applies the worker before the StatefulSet, so the hold may be yet to come for this long.
+/// How long the worker waits for the hold to appear, since Helm applies the worker before the
+/// StatefulSet.
 const APPLY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) enum Step<'a> {
     /// Helm or the controller has yet to act.
     AwaitKubernetes,
-    /// It names the pods that exist and are not ready.
+    /// Wait for these pods, which exist but are not ready.
     AwaitPods(Vec<&'a str>),
-    /// Switch to `OnDelete`, since a pod below the partition would come back as it is.
+    /// Switch to `OnDelete`, since a pod below the partition would restart with its old revision.
     TakeOver,
     /// Delete these pods, since the update may repair them.
     Replace(Vec<&'a Pod>),
     /// Switch to `RollingUpdate`.
     Release,
-    /// Nothing is held.
+    /// No update is held, so the worker can end.
     End,
 }
 
-/// What earlier looks at the StatefulSet have shown.
+/// The state that is kept between polls of the StatefulSet.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     was_held: bool,
-    /// When each pod that is not ready was first seen so, by its uid.
+    /// When each unready pod was first seen to be unready, by its uid.
     unready_since: BTreeMap<String, Duration>,
 }
 
 impl Hold {
-    /// `pods` are those of the set's pods that exist. `now` counts from the worker's start.
+    /// Decides the next step. `pods` are the set's pods that exist, and `now` is the time since the
+    /// worker started.
     pub(super) fn next<'a>(
         &mut self,
         set: &StatefulSet,
@@ -64,7 +67,8 @@ impl Hold {
         if set.revision.is_none() {
             return Step::AwaitKubernetes;
         }
-        // The set's count misses a pod that has just failed, and the list one that is being created.
+        // Both are checked: the set's count can still include a pod that has just failed, and the
+        // list lacks a pod that is being created.
         let is_whole = unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
         if is_whole || !pods.iter().any(|pod| set.is_to_replace(pod)) {
             return Step::Release;

@@ -1,9 +1,9 @@
 //! Keeps a pod that a rolling update replaces running until the cluster can spare its node.
 //!
 //! Kubernetes updates from the highest ordinal down, and does not look at the pods below. So while
-//! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the update
-//! may be its cure. A waiting pod therefore deletes the outdated pods that are not ready, and
-//! Kubernetes creates them again from the new revision.
+//! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the
+//! update may be what repairs it. A waiting pod therefore deletes the outdated pods that are not
+//! ready, and Kubernetes creates them again from the new revision.
 //!
 //! This wait ends with the pod's grace period. Where Helm sees the trouble beforehand, `node hold`
 //! keeps the pod from being deleted at all.
@@ -18,11 +18,12 @@ use purlin_terminal::failure::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a cluster that cannot answer holds up the update, which may be its cure.
+/// How long the pod waits while the stop check gives no result. It then stops, since the update may
+/// be what repairs the cluster.
 const UNKNOWN_MAX: Duration = Duration::from_secs(30);
 const CHECK_MAX: Duration = Duration::from_secs(20);
 
-/// The wait of one pod.
+/// One pod's wait for its turn to stop.
 pub(super) struct Turn<'a> {
     args: &'a PreStopArgs,
     api: &'a Api<'a>,
@@ -36,7 +37,8 @@ impl<'a> Turn<'a> {
         Self { args, api, set, pod, admin: None }
     }
 
-    /// Returns once the pod may stop, or with the StatefulSet's size if that no longer includes it.
+    /// Returns `None` once the pod may stop. If the StatefulSet no longer includes the pod, it
+    /// returns the set's size instead.
     pub(super) async fn wait(self, log: &mut Log<'_>) -> Option<u64> {
         // The chart sets a variable, because an image of 0.1.4 would refuse a flag.
         let seconds = std::env::var("POD_WAIT_SECONDS").ok().and_then(|text| text.parse().ok());
@@ -111,7 +113,7 @@ impl<'a> Turn<'a> {
         Some(set.replicas)
     }
 
-    /// The pods with a lower and with a higher ordinal, as far as they can be read.
+    /// The pods with a lower and with a higher ordinal. Those that cannot be read are left out.
     async fn others(&self, own: u64, replicas: u64) -> (Vec<Pod>, Vec<Pod>) {
         let mut below = Vec::new();
         let mut above = Vec::new();
@@ -123,8 +125,8 @@ impl<'a> Turn<'a> {
         (below, above)
     }
 
-    /// The costs of this pod's stop that waiting would avoid. If several pods wait, the lowest goes
-    /// first, so that they do not all stop at the same yes.
+    /// The costs of this pod's stop that waiting would avoid. Terminating pods `below` count as
+    /// stopped, so that of several waiting pods the lowest goes first, and not all at once.
     async fn obstacles(&mut self, below: &[Pod]) -> Result<Vec<String>, Failure> {
         // After a failure or a timeout, the next check connects again.
         let admin = match self.admin.take() {
