@@ -1,12 +1,13 @@
-//! Values as bytes, in bincode's two layouts. The order of fields and variants is the format.
+//! Encodes and decodes values in bincode's two layouts. The order of fields and variants is the
+//! format.
 //!
 //! Invariant: no length in the input reserves memory before the input is known to be that long.
 //!
 //! bincode's own serde decoder allocates a string or a byte buffer before it reads it. Its only
 //! guard is a limit that is fixed at compile time, and that counts every integer at its full width.
-//! So bincode encodes, and decodes every primitive, but `Decoder` walks the value and borrows those
-//! two from the input first. It needs no limit, so it refuses no valid value, and is compiled once
-//! per type.
+//! So bincode encodes, and decodes every primitive, but `Decoder` walks the value and borrows
+//! strings and byte buffers from the input first. It needs no limit, so it refuses no valid value,
+//! and is compiled once per type.
 
 use bincode::config::{self, Config, Configuration, Fixint, LittleEndian, Varint};
 use bincode::de::read::{Reader as _, SliceReader};
@@ -25,7 +26,8 @@ pub const VARINT: Configuration<LittleEndian, Varint> = config::standard();
 /// Little-endian integers at their full width. A length has 64 bits, and a variant's index 32.
 pub const FIXINT: Configuration<LittleEndian, Fixint> = config::legacy();
 
-/// Why bytes are not a value. It is one pointer wide, because every step of a decoding returns it.
+/// The reason that decoding failed. It is one pointer wide, because every step of a decoding
+/// returns it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe(.0))]
 pub struct Error(Box<DecodeError>);
@@ -68,7 +70,7 @@ pub fn encoded_bytes<T: Serialize>(value: &T, layout: impl Config) -> usize {
     counted.map_or(usize::MAX, |()| size.bytes_written)
 }
 
-/// Decodes the value that is all of `bytes`.
+/// Decodes one value, which must take up all of `bytes`.
 ///
 /// # Errors
 /// If they are malformed, or any are left over.

@@ -1,8 +1,8 @@
 //! What only a development build has: further assertions, planted bugs and a warning of its speed.
 //!
-//! Of the members, only this crate has debug assertions in the dev profile. They also switch on the
-//! standard library's checks of unsafe code, which slow down both the compiler and the program. The
-//! other crates therefore ask this module, and not `cfg(debug_assertions)`.
+//! Of the workspace's crates, only this crate has debug assertions in the dev profile. They also
+//! switch on the standard library's checks of unsafe code, which slow down both the compiler and
+//! the program. The other crates therefore ask this module, and not `cfg(debug_assertions)`.
 
 /// Whether this is a development build, as `cargo run` and `cargo test` make.
 pub const IS_ON: bool = cfg!(debug_assertions);
@@ -13,8 +13,8 @@ pub const HAS_BUGS: bool = IS_ON || cfg!(feature = "mutants");
 /// The variable that names the planted bug of a process.
 pub const BUG_VARIABLE: &str = "PURLIN_MUTANT";
 
-/// The variable that confirms [`BUG_VARIABLE`], and its value. New users run a development build,
-/// so a single stray variable must not cost them data.
+/// The name and value of the variable that must accompany [`BUG_VARIABLE`]. New users run a
+/// development build, so a single stray variable must not cost them data.
 pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
 
 /// The variable that, set to 1, makes a development build use the fallbacks for systems other than

@@ -1,4 +1,5 @@
-//! Bytes as text. A byte order mark decides between UTF-8 and UTF-16, and no encoding is guessed.
+//! Decodes files as text. A byte order mark decides between UTF-8 and UTF-16, and no encoding is
+//! guessed.
 
 use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
@@ -38,7 +39,8 @@ pub fn text_without_bom(text: &str) -> &str {
     text.trim_start_matches(MARK)
 }
 
-/// Whether input begins like UTF-16 or UTF-32, so that it must not be cut into lines as bytes.
+/// Whether input begins like UTF-16 or UTF-32, and so must not be split into lines at newline
+/// bytes.
 ///
 /// Lines may be binary, so a zero byte is not enough. Without a mark, all of the first characters
 /// must be printable, and have zero bytes between them.

@@ -8,7 +8,8 @@
 pub mod access;
 pub mod login;
 
-/// Batches of earlier producers that a leader describes to a new replica.
+/// The most batches in the producer state that a leader sends to a replica whose log starts after
+/// them.
 pub const SEED_BATCHES_MAX: usize = 20_000;
 /// A batch header that claims more bytes than this is corrupt: no request could have carried it.
 pub const STORED_BATCH_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;

@@ -7,7 +7,8 @@ pub use tracing;
 
 const ROOT: &[u8] = b"purlin";
 
-/// The crates whose loggers do not have the crate's name, and what stands after [`ROOT`] instead.
+/// The crates whose loggers do not have the crate's name, each with the text that follows [`ROOT`]
+/// in its targets.
 const LOGGERS: [(&str, &str); 5] = [
     ("purlin_base", ""),
     ("purlin_broker", ""),

@@ -1,14 +1,14 @@
 //! Sorting and B-trees that are cheap to compile.
 //!
 //! The standard sort is compiled anew for each element type and comparison, and `collect` into a
-//! B-tree brings one along. The sorts here compare through dynamic calls, so code that runs for
-//! each record should keep the standard ones.
+//! B-tree compiles such a sort too. The sorts here compare through dynamic calls, so code that runs
+//! for each record should keep the standard ones.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub trait Tree<Item>: Default + Extend<Item> {
-    /// As `from_iter`.
+    /// As `from_iter`, but inserts the items one by one, so that no sort is compiled.
     fn of(items: impl IntoIterator<Item = Item>) -> Self {
         let mut tree = Self::default();
         tree.extend(items);
@@ -21,7 +21,7 @@ impl<K: Ord, V> Tree<(K, V)> for BTreeMap<K, V> {}
 impl<T: Ord> Tree<T> for BTreeSet<T> {}
 
 pub trait CollectTree: Iterator + Sized {
-    /// As `collect`.
+    /// As `collect`, for a B-tree, without compiling a sort.
     fn collect_tree<T: Tree<Self::Item>>(self) -> T {
         T::of(self)
     }

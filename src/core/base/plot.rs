@@ -19,11 +19,11 @@ const MARGIN: f64 = 30.0;
 /// Colours of the curves, light first.
 const COLOURS: [&str; 3] = ["#7aa6c2", "#3b6f8f", "#c0392b"];
 
-/// How the parts of a picture look, in a page and by itself.
+/// The CSS of a chart, for both HTML pages and SVG files.
 const STYLE: &str = "text{font:11px system-ui,sans-serif;fill:#555}.band{fill:#e0a030;opacity:.18}\
                      .grid{stroke:#ddd}";
 
-/// A value for each moment, at equal distances. Where there is none the line has a gap.
+/// A curve's values, at equal intervals of time. `None` leaves a gap in the line.
 pub type Values = Vec<Option<f64>>;
 
 /// A span of time that is marked behind the curves.
@@ -116,8 +116,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     svg
 }
 
-/// The next number with one digit before its zeros, for a scale that is easy to read. `value` is at
-/// least 1.
+/// Rounds up to one significant digit, for a scale that is easy to read. `value` is at least 1.
 fn round_up(value: f64) -> f64 {
     let unit = 10f64.powi(value.log10() as i32);
     (value / unit).ceil() * unit

@@ -68,7 +68,8 @@ pub trait RemoteReader: std::fmt::Debug + Send + Sync {
         offsets: Range<Offset>,
     ) -> BoxFuture<'static, Option<Bytes>>;
 
-    /// Requests the manifest past the cache, and returns the error if the bucket is unavailable.
+    /// Requests the manifest from the bucket, bypassing the cache, and returns the error if the
+    /// bucket is unavailable.
     fn probe(&self, tier: TierRef) -> BoxFuture<'static, Option<Error>>;
 }
 
@@ -78,11 +79,11 @@ pub struct TierRef {
     pub topic: TopicId,
     pub index: PartitionIndex,
     pub pointer: Pointer,
-    /// The reader is woken when a download that it caused ends.
+    /// The caller, which is woken when a download that it caused ends.
     pub reader: Weak<dyn Wake>,
 }
 
-/// Is told when a download ends. Must not block.
+/// Receives the notice that a download has ended. It must not block.
 pub trait Wake: Send + Sync {
     fn wake(&self);
 }
@@ -146,10 +147,10 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// Why an item is not at hand.
+/// Why a read cannot be served from the cache.
 #[derive(Debug)]
 pub enum Miss {
-    /// The channel closes when the download ends.
+    /// A download is in progress. The channel closes when it ends.
     Loading(watch::Receiver<()>),
     Failed(Error),
 }
@@ -160,7 +161,8 @@ impl From<Error> for Miss {
     }
 }
 
-/// Repeats `attempt` after each download that it starts.
+/// Repeats `attempt` after each download that it starts, until it has a result or `LOAD_WAIT_MS`
+/// has passed.
 pub async fn settled<T>(mut attempt: impl FnMut() -> Result<T, Miss>) -> Result<T, Error> {
     let deadline = Instant::now() + Duration::from_millis(LOAD_WAIT_MS);
     while Instant::now() < deadline {

@@ -4,7 +4,8 @@ use std::pin::Pin;
 use std::task::Context;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Touches the runtime's timer only for an earlier deadline, so it may wake its task too soon.
+/// A timer that is reset only for an earlier deadline or after it has fired, so it may wake its
+/// task too soon.
 #[derive(Debug, Default)]
 pub struct Alarm(Option<Pin<Box<Sleep>>>);
 

@@ -15,7 +15,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits that grow to ten times the first.
+    /// Creates a backoff whose waits double, up to ten times the first.
     pub const fn new(first_ms: u64) -> Self {
         Self::between(first_ms, first_ms.saturating_mul(10))
     }
@@ -24,12 +24,12 @@ impl Backoff {
         Self { first_ms, ms_max, attempts: 0 }
     }
 
-    /// Waits that do not grow.
+    /// Creates a backoff whose waits are all the same.
     pub const fn every(wait: Duration) -> Self {
         Self::between(wait.as_millis() as u64, wait.as_millis() as u64)
     }
 
-    /// The wait after so many failures in a row, for a caller that counts them itself.
+    /// The wait after `failures` failures in a row, for a caller that counts them itself.
     pub fn after(&self, failures: u32) -> Duration {
         let wait = ExponentialBuilder::new()
             .with_min_delay(Duration::from_millis(self.first_ms))

@@ -4,7 +4,8 @@
 //! a second one to look for more. An I/O event wakes only the worker that waits for I/O. So the
 //! thread leaves its wakers here and writes to a pipe, and a task of the runtime wakes them.
 //!
-//! Invariant: every waker is woken. Once that task has ended, the thread does it.
+//! Invariant: every waker is woken. Once the runtime's task has ended, the calling thread wakes
+//! them itself.
 
 use super::sync::Mutex;
 use super::{spawn, wakeups};
@@ -14,7 +15,7 @@ use std::task::Waker;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
-/// Wakers that may wait for a busy runtime. The thread wakes further ones itself.
+/// The most wakers that are queued for a busy runtime. The thread wakes further ones itself.
 const WAITING_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub struct BatchWaker {
     waiting: Mutex<Option<Vec<Waker>>>,
 }
 
-/// The runtime's side.
+/// The task that reads the pipe and wakes the queued wakers.
 struct Listener(Arc<BatchWaker>);
 
 impl Drop for Listener {

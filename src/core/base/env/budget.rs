@@ -81,12 +81,14 @@ impl Budget {
         Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes)).ok().map(Lease::new)
     }
 
-    /// Takes `bytes`, or half of what is left if that is less, but at least `least`.
+    /// Takes up to `bytes` without waiting. The lease is capped at half of the free bytes, or at
+    /// `least` if that is more.
     pub fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
         self.try_take(bytes.min((self.left() / 2).max(least)))
     }
 
-    /// As [`Self::try_take_some`], but waits for `least`.
+    /// As [`Self::try_take_some`], but if that fails, waits for `least` bytes (or `bytes`, if
+    /// fewer).
     pub async fn take_some(&self, bytes: usize, least: usize) -> Lease {
         match self.try_take_some(bytes, least) {
             Some(lease) => lease,

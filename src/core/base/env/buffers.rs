@@ -40,7 +40,7 @@ impl Buffers {
         Bytes::from_owner(Lent { buffer, home: Arc::downgrade(self) })
     }
 
-    /// Bytes of memory that are kept.
+    /// The total capacity of the pooled buffers.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.kept.lock().iter().map(Vec::capacity).sum()
@@ -51,7 +51,7 @@ impl Buffers {
         *self.kept.lock() = Vec::new();
     }
 
-    /// Returns a buffer that was not lent.
+    /// Puts a buffer into the pool, or frees it if it is small or the pool is full.
     pub fn give_back(&self, buffer: Vec<u8>) {
         let mut kept = self.kept.lock();
         let bytes: usize = kept.iter().map(Vec::capacity).sum();

@@ -18,7 +18,7 @@ pub struct Chores<T> {
 
 struct Waiting<T> {
     items: VecDeque<T>,
-    /// Whether there is a thread.
+    /// Whether a thread is working through the items.
     is_served: bool,
 }
 

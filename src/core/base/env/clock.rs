@@ -1,7 +1,7 @@
 //! The wall clock and the monotonic clock, behind a trait so that tests can replace them.
 //!
-//! Wall time decides only retention, timestamps and what people read. No safety rule depends on
-//! either clock, and tasks wait on tokio's monotonic timers.
+//! Wall time is for timestamps, retention, delivery delays and the expiry of credentials. No safety
+//! rule depends on either clock, and tasks wait on tokio's monotonic timers.
 
 use super::running;
 use crate::types::TimestampMs;
@@ -15,8 +15,9 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// Now, in milliseconds since 1970 UTC. May jump either way.
     fn now(&self) -> TimestampMs;
 
-    /// Milliseconds since some moment of this process, never going back, whatever becomes of the
-    /// wall clock. In a node, they leave out the time for which it was paused or its machine slept.
+    /// Milliseconds since a fixed moment in this process. They never decrease, even if the wall
+    /// clock is set. In a node, they leave out the time for which it was paused or its machine
+    /// slept.
     fn monotonic_ms(&self) -> i64;
 
     /// As [`Self::monotonic_ms`], but with pauses and sleep: the time that has passed for other
@@ -26,7 +27,7 @@ pub trait Clock: Send + Sync + fmt::Debug {
     }
 
     /// Whether the wall clock has just jumped, and the other nodes are being asked if it is right.
-    /// Never true for long, so callers may wait it out.
+    /// This lasts only a short time, so callers may wait for it to end.
     fn is_settling(&self) -> bool {
         false
     }
@@ -58,7 +59,7 @@ fn running_now() -> Instant {
     running::watched_now().unwrap_or_else(Instant::now)
 }
 
-/// Unlike `Instant`, this goes on while the machine is suspended.
+/// The time since boot. Unlike `Instant`, it advances while the machine is suspended.
 fn since_boot() -> Duration {
     let clock = match super::platform::is_linux() {
         #[cfg(target_os = "linux")]
@@ -109,8 +110,7 @@ impl ManualClock {
         Self(Arc::new(Hands { wall_ms: AtomicI64::new(now.0), ..Hands::default() }))
     }
 
-    /// Moves the wall clock by `span_ms`, which may be negative, and the monotonic one if it is
-    /// not.
+    /// Moves both clocks by `span_ms`. A negative span moves only the wall clock.
     pub fn advance(&self, span_ms: i64) {
         self.jump(span_ms);
         self.0.monotonic_ms.fetch_add(span_ms.max(0), Ordering::SeqCst);

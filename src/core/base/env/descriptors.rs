@@ -8,23 +8,23 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Connections to the admin port.
+/// The most connections to the admin port.
 const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 /// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
-/// The working descriptors that stay open for direct writes.
+/// How many of the working descriptors may stay open for direct writes.
 const DIRECT_WRITERS_MAX: usize = 128;
 
 /// macOS reports no hard limit, but may refuse a soft one above this.
 const OPEN_MAX: u64 = 10_240;
 
 /// Raises the process's limit of open files and connections to what the system allows it, and
-/// gives that; `None` for no limit.
+/// returns the limit in force, or `None` if there is none.
 ///
 /// Shells and service managers start processes with a soft limit of 1,024 for the sake of old
-/// programs. A node that meets it can neither take connections nor begin a segment.
+/// programs. A node that reaches it can neither take connections nor begin a segment.
 pub fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let current = limit.maximum.or(limit.current.map(|current| current.max(OPEN_MAX)));
@@ -49,13 +49,14 @@ pub fn has_writer(file: &File) -> bool {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let mut links =
         entries(Path::new("/proc")).flat_map(|process| entries(&process.path().join("fd")));
-    // Following a link could hang on a network's file system. Its own mode is that of the
-    // descriptor.
+    // The links are not followed, which could hang on a network file system. A link's own mode
+    // shows whether its descriptor is writable.
     let is_found = links.any(|link| {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
             && link.metadata().is_ok_and(|own| !own.permissions().readonly())
     });
-    // A rename during the search changes the writer's link too, so nothing is known then.
+    // A rename during the search changes the writer's link too, so the file then counts as having a
+    // writer.
     is_found || own_path() != Some(path)
 }
 
@@ -96,17 +97,20 @@ impl Shares {
         }
     }
 
-    /// What log files and client connections share. Files use what the connections leave.
+    /// The number of descriptors that log files and client connections share. Files use what the
+    /// connections leave.
     pub(crate) fn files_and_clients(self) -> usize {
         self.sealed_segments + self.clients()
     }
 
-    /// Second descriptors of segments, for direct writes. They count among the working ones.
+    /// How many segments may keep a second descriptor for direct writes. These come out of the
+    /// working descriptors.
     pub fn direct_writers(self) -> usize {
         (self.limit / 128).min(DIRECT_WRITERS_MAX)
     }
 
-    /// Client connections: the rest, however many partitions there are.
+    /// The share of client connections, which is what the other shares leave. It does not depend on
+    /// the number of partitions.
     pub fn clients(self) -> usize {
         let working = (self.limit / 6).min(WORKING_DESCRIPTORS_MAX);
         let others = self.sealed_segments + 2 * self.rpc + self.admin + working;

@@ -1,4 +1,4 @@
-//! Files and directories, behind a trait.
+//! The traits through which a node uses files and directories, so that tests can replace the disk.
 //!
 //! Two implementations pass one conformance suite: [`RealDisk`] here, and a disk in memory that
 //! forgets what was not synced.
@@ -10,8 +10,8 @@
 //!   directory returned without an error. Until then a power cut may undo it.
 //! - A write may be torn by a power cut: any part of it may survive, and unsynced writes may
 //!   survive in any order.
-//! - After a sync failed, what of the file is durable is unknown, for good: a later sync that
-//!   succeeds proves nothing. Callers must give the file up.
+//! - After a failed sync, it is unknown which bytes of the file are durable, and a later sync that
+//!   succeeds proves nothing. Callers must stop using the file.
 
 use super::platform::is_linux;
 use super::privacy;
@@ -33,7 +33,7 @@ pub enum OpenMode {
     Read,
     /// Reading and writing; the file must exist.
     Write,
-    /// Reading and writing; made empty if it is not there.
+    /// Reading and writing; a missing file is created.
     CreateOrWrite,
     /// Reading and writing; fails with `AlreadyExists` if it is there.
     CreateNew,
@@ -59,12 +59,12 @@ pub struct DiskSpace {
     pub available_bytes: u64,
 }
 
-/// Tells a file from another one that takes its name later.
+/// Distinguishes a file from a later one at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileIdentity {
     device: u64,
     inode: u64,
-    /// File systems reuse the inode numbers of removed files.
+    /// The creation time, which is needed because file systems reuse inode numbers.
     created: Option<SystemTime>,
 }
 
@@ -76,7 +76,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Those of the file system, and those that [`OpenMode`] names.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Makes a directory and all above it; an existing one is fine.
+    /// Creates a directory and its missing parents. An existing directory is no error.
     ///
     /// # Errors
     /// Those of the file system.
@@ -106,7 +106,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// `NotFound`, and those of the file system.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory with all in it.
+    /// Removes a directory and everything in it.
     ///
     /// # Errors
     /// `NotFound`, and those of the file system.
@@ -184,12 +184,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Those of the file system.
     fn has_name(&self) -> io::Result<bool>;
 
-    /// False if its next use has to open it again. Never waits.
+    /// Whether the file is open now, so that its next use need not reopen it. This never waits.
     fn has_descriptor(&self) -> bool {
         true
     }
 
-    /// What tells this file from all others; `None` where the disk does not know.
+    /// The file's identity, or `None` if the disk has no such notion.
     ///
     /// # Errors
     /// Those of the file system.
@@ -210,7 +210,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         let _ = bytes;
     }
 
-    /// As [`Self::set_aside`], as a promise: writes to these bytes do not fail for lack of space.
+    /// As [`Self::set_aside`], but with a guarantee: writes to these bytes do not fail for lack of
+    /// space.
     ///
     /// # Errors
     /// `Unsupported`, and those of the file system.
@@ -245,7 +246,8 @@ fn joined(parts: &[IoSlice<'_>]) -> Vec<u8> {
     parts.iter().map(|part| &**part).collect::<Vec<_>>().concat()
 }
 
-/// The machine's file system. What it creates is closed to other users.
+/// The machine's file system. The files and directories that it creates, except missing parents,
+/// are accessible only to the owner and the group.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
@@ -282,7 +284,7 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            // Names that are not UTF-8 are never ours.
+            // Names that are not UTF-8 are skipped, because Purlin creates none.
             if let Ok(name) = entry.file_name().into_string() {
                 entries.push(DirEntry { name, is_dir: entry.file_type()?.is_dir() });
             }

@@ -1,5 +1,5 @@
-//! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call
-//! declines.
+//! The Linux system calls of [`super::disk::RealDisk`]. When `PURLIN_PORTABLE` forces the
+//! fallbacks, they are skipped or reported as unsupported.
 
 use super::descriptors::Shares;
 use super::platform::is_linux;
@@ -12,8 +12,8 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// `f_type` of the file systems on which a write to allocated blocks may need new ones.
-/// An overlay does not tell what lies below it.
+/// `f_type` of the file systems on which a write to allocated blocks may need new ones. overlayfs
+/// is listed because it hides the type of the file system below it.
 const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
     0x9123_683e, // btrfs
     0x2fc1_2fc1, // zfs
@@ -34,8 +34,8 @@ pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
 }
 
-/// A read that updates the access time may wait for the file system's journal, even with
-/// `RWF_NOWAIT`.
+/// Stops reads from updating the file's access time. Such an update may wait for the file system's
+/// journal, even with `RWF_NOWAIT`.
 pub(super) fn keep_access_time(file: &fs::File) {
     if is_linux() {
         // Only the file's owner may ask for this.
@@ -43,7 +43,8 @@ pub(super) fn keep_access_time(file: &fs::File) {
     }
 }
 
-/// `None` if a page is not cached, or if the file system cannot promise not to wait.
+/// Reads from the page cache alone. Returns `None` if a page is not cached, or if the file system
+/// cannot promise not to wait.
 pub(super) fn read_resident(file: &fs::File, buffer: &mut [u8], position: u64) -> Option<usize> {
     is_linux().then_some(())?;
     let mut filled = 0;
@@ -77,8 +78,8 @@ pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // Without flags, it fails only where a sandbox lacks or forbids it. The sync then does all the
-    // work.
+    // Without flags, the call fails only where a sandbox lacks or forbids it. The sync then does
+    // all the work.
     if succeeds(0) { Err(error) } else { Ok(()) }
 }
 
@@ -121,7 +122,7 @@ pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     }
     let surplus = kept.len().saturating_sub(count_max);
     let closed: Vec<_> = kept.drain(..surplus).collect();
-    // Closing may wait for the disk.
+    // The lock is released first, because closing may wait for the disk.
     drop(kept);
     drop(closed);
     direct

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The operations on one disk.
+/// Tracks the running and the finished operations of one disk.
 #[derive(Debug, Default)]
 pub struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
 
@@ -21,7 +21,7 @@ pub trait SyncObserver: std::fmt::Debug + Send + Sync {
 
 #[derive(Debug, Default)]
 struct Operations {
-    /// Start times, at most one per thread.
+    /// The start times of the running operations, at most one per thread.
     in_flight: Vec<RunningInstant>,
     finished: Sample,
 }
@@ -154,7 +154,7 @@ impl DiskFile for Watched<dyn DiskFile> {
     }
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
-        // A lack of space is no fault yet: a write needs less.
+        // A failed reservation does not count as a full disk, because a write needs less space.
         self.activity.track(|| Ok(self.inner.reserve(bytes)))?
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The result for an attempt to hold a lock file.
+/// The result of an attempt to hold a lock file.
 #[derive(Debug)]
 pub enum LockOutcome {
     /// Held until the value is dropped or the process ends, however it ends.
@@ -71,7 +71,8 @@ pub fn hold_within(path: &Path, timeout: Duration) -> io::Result<LockOutcome> {
     }
 }
 
-/// Holds a name on this machine until the descriptor is closed. `None` if another has it.
+/// Takes a machine-wide lock of this name, until the descriptor is closed. Returns `None` if the
+/// lock is held already.
 ///
 /// # Errors
 /// Those of the system.
@@ -93,7 +94,8 @@ pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Another user may have put anything there, so this follows no link, and neither writes nor waits.
+/// Locks a file in a shared directory. Another user may have put anything there, so this follows no
+/// link, and neither writes nor waits.
 fn lock_shared_file(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match rustix::fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH) {

@@ -11,7 +11,7 @@ use tracing::level_filters::LevelFilter;
 /// The logger that all others inherit from.
 pub const ROOT: &str = "root";
 
-/// Nothing is logged as FATAL, so that level equals OFF.
+/// Kafka's level names. Nothing is logged as FATAL, so that level equals OFF.
 pub const LEVELS: [&str; 7] = ["OFF", "FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
 /// Loggers that exist whatever the filter at startup names.
@@ -36,10 +36,11 @@ static LOGGERS: Mutex<Loggers> =
     Mutex::new(Loggers { startup: String::new(), changed: BTreeMap::new(), reload: None });
 
 struct Loggers {
-    /// `EnvFilter` directives.
+    /// The `EnvFilter` directives that the process started with.
     startup: String,
     changed: BTreeMap<String, &'static str>,
-    /// Absent in a program that embeds a node and installs its own subscriber.
+    /// Installs new directives. It is absent in a program that embeds a node and installs its own
+    /// subscriber.
     reload: Option<Reload>,
 }
 

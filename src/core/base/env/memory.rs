@@ -6,7 +6,8 @@
 
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 
-/// A larger block goes back to the system as soon as it is free.
+/// The largest block that the allocator reuses. A larger one returns to the system when it is
+/// freed.
 static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
 
 /// Gives free pages back to the system. That holds up whoever allocates meanwhile, for
@@ -36,8 +37,8 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     }
 }
 
-/// Limits the allocator to one arena for each core, unless the environment sets a limit. A worker
-/// that hands over continues on another thread, and each arena that it reaches would keep a tail
+/// Limits the allocator to one arena for each core, unless the environment sets a limit. An async
+/// worker that blocks continues on another thread, and each arena that it reaches would keep a tail
 /// cache's worth of memory.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
@@ -62,7 +63,7 @@ pub(crate) fn note_thread() {
     arenas::note_current();
 }
 
-/// As [`give_back`], and also what [`reuse_large_blocks`] has kept so far.
+/// As [`give_back`], but also releases what [`reuse_large_blocks`] has kept so far.
 pub fn give_back_all() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if super::platform::is_linux() {
@@ -80,17 +81,18 @@ mod arenas {
 
     /// The size and alignment of an arena's heaps.
     const HEAP_BYTES: usize = 64 * 1024 * 1024;
-    /// Too large for a thread's cache, which mixes the blocks of all arenas.
+    /// The size of the block that is kept in each arena. It is too large for a thread's cache,
+    /// which mixes the blocks of all arenas.
     const ANCHOR_BYTES: usize = 2048;
-    /// Twice the size from which `free` looks at the end of the heap.
+    /// Twice the smallest block for which `free` tries to trim the end of the heap.
     const LARGE_BYTES: usize = 128 * 1024;
     const ANCHORS_MAX: usize = 1024;
 
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
-    /// The thresholds are at most half of what glibc's own adjustment can reach. The first arena
-    /// grows without padding, as the others do: `calloc` would clear it, which costs 5 MB for
-    /// sled's untouched tables.
+    /// Sets whether arenas keep the free memory at their ends. The thresholds are at most half of
+    /// what glibc's own adjustment can reach. The first arena grows without padding, as the others
+    /// do: `calloc` would clear it, which costs 5 MB for sled's untouched tables.
     #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
     pub(super) fn keep_free_ends(keeps: bool) {
         let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);

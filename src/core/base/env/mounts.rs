@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 struct Mount {
     point: PathBuf,
-    /// The directory of its file system that it shows.
+    /// The directory within the mounted file system that appears at `point`.
     root: PathBuf,
     is_in_memory: bool,
 }
@@ -57,7 +57,7 @@ impl Mounts {
         })
     }
 
-    /// Where such volumes are mounted.
+    /// The mount points of the volumes that outlast their container.
     pub fn lasting_points(&self) -> Vec<PathBuf> {
         let points = self.0.iter().map(|mount| mount.point.clone());
         points.filter(|point| self.is_lasting(point)).collect()

@@ -1,4 +1,4 @@
-//! Returns the files that root has created in another user's directory.
+//! Gives the files that root has created in another user's directory to that user.
 
 use rustix::fs::{self, Dir, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::{Errno, Result};
@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-/// Deeper than any file of a node.
+/// The depth to which directories are searched. No file of a node lies deeper.
 const DEPTH_MAX: usize = 16;
 
 /// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is
@@ -23,8 +23,8 @@ pub fn give_back(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The owner could link to any of root's files, so this works on descriptors, and skips links of
-/// both kinds.
+/// Changes the owner of root's entries. The directory's owner could link to any of root's files, so
+/// this works on descriptors, and skips symbolic and hard links.
 fn give_entries(dir: &OwnedFd, top: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {

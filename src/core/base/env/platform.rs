@@ -18,7 +18,7 @@ pub fn is_linux() -> bool {
     cfg!(target_os = "linux") && !(IS_ON && *IS_FORCED)
 }
 
-/// A file in `/proc` or `/sys`.
+/// Reads a file in `/proc` or `/sys`. Returns `None` on other systems than Linux.
 pub(super) fn kernel_text(path: &str) -> Option<String> {
     is_linux().then(|| std::fs::read_to_string(path).ok())?
 }

@@ -1,7 +1,7 @@
 //! Keeps the other users of a machine out of the directories that hold records and secrets.
 //!
-//! Only the rights of others are removed. Those of the group follow the umask, because containers
-//! and backup agents rely on them.
+//! To *close* a file here means to remove the permissions of "others". Those of the group follow
+//! the umask, because containers and backup agents rely on them.
 
 use rustix::fs::{self, Dir, FileType, Mode, OFlags};
 use std::io;
@@ -44,7 +44,8 @@ pub fn close(path: &Path) {
 /// that. Its closed entries then protect the data.
 pub fn close_with_entries(dir: &Path, public: &[&str]) {
     let Ok(dir) = fs::open(dir, FLAGS, Mode::empty()) else { return };
-    // Another owner could link to any of this user's files.
+    // Links are followed only in this user's own directory, because another owner could link to any
+    // of this user's files.
     let follows_links = is_own(&dir);
     if follows_links {
         remove_others(&dir);
@@ -72,7 +73,7 @@ fn remove_others(file: &OwnedFd) {
     let mode = Mode::from_raw_mode(stat.st_mode);
     let is_data = match FileType::from_raw_mode(stat.st_mode) {
         FileType::Directory => true,
-        // A file with a second name may be somebody else's.
+        // A file with a second hard link is skipped, because it may not be Purlin's.
         FileType::RegularFile => stat.st_nlink == 1,
         _ => false,
     };

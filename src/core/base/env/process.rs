@@ -1,4 +1,4 @@
-//! This process among others: its terminal, parent, descendants and limits.
+//! Inspects and controls this process's terminal, parent, descendants and resource limits.
 
 use super::platform::{is_linux, kernel_text, ps};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit};
@@ -13,7 +13,7 @@ const SI_KERNEL: i32 = 0x80;
 /// In the mode of a link in `/proc/PID/fd`: the descriptor is open for writing.
 const WRITABLE: u32 = 0o200;
 
-/// This program. On Linux the path holds even after an upgrade has replaced the file.
+/// The path of this program. On Linux the path holds even after an upgrade has replaced the file.
 pub fn executable() -> io::Result<PathBuf> {
     if is_linux() { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }
@@ -29,8 +29,8 @@ pub fn is_in_foreground() -> bool {
     matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
 }
 
-/// Whether a key on the terminal has caused a signal with this `si_code`. Other systems do not
-/// tell.
+/// Whether a key on the terminal has caused a signal with this `si_code`. Other systems than Linux
+/// do not report that, so there any SIGINT or SIGQUIT in the foreground counts.
 pub fn is_typed(signal: Signal, code: i32) -> bool {
     match is_linux() {
         true => code == SI_KERNEL && signal != Signal::HUP,
@@ -57,8 +57,8 @@ fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
     mask.map(|mask| mask & 1 == 1)
 }
 
-/// The parent, if it reads this process's output and has not started it with `nohup`. Only Linux
-/// tells.
+/// The parent, if it reads this process's output and has not started it with `nohup`. It is always
+/// `None` on other systems than Linux.
 pub fn reading_parent() -> Option<Pid> {
     let parent = getppid().filter(|_| is_linux())?;
     // A test runner that itself runs under `nohup`, as on many CI agents, only passes that on.
@@ -76,7 +76,8 @@ pub fn reading_parent() -> Option<Pid> {
                 .metadata()
                 .is_ok_and(|metadata| metadata.permissions().mode() & WRITABLE == 0)
         }),
-        // Node uses a pair of sockets. A parent that has our end has only passed on its own output.
+        // Node.js uses a socket pair. A parent that holds the same end as this process has only
+        // passed on its own output.
         "socket" => same.next().is_none(),
         _ => false,
     };
@@ -86,7 +87,8 @@ pub fn reading_parent() -> Option<Pid> {
 /// A shell that, at the end of its input, kills the processes that have this variable, and then its
 /// own group.
 pub fn watchdog(variable: &str, value: &str) -> Command {
-    // `ps` shows arguments too, so none of these has the name and the value in one piece.
+    // `ps` shows arguments too, so the name and the value are passed separately. Otherwise the
+    // search would find itself.
     let find = match is_linux() {
         true => r#"grep -lsF "$0=$1" /proc/[0-9]*/environ"#,
         false => {

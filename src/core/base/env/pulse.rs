@@ -15,14 +15,15 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 /// A period uses the first step that divides it, if any.
 const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(50)];
 
-/// By how much a wait is shortened that begins at this `age` of the grid.
+/// The time since the last grid point, by which a wait is shortened. `age` is the time since the
+/// grid began.
 fn advance(age: Duration, period: Duration) -> Duration {
     let mut steps_ns = STEPS.iter().filter(|step| **step <= period).map(Duration::as_nanos);
     let step_ns = steps_ns.find(|step_ns| period.as_nanos().is_multiple_of(*step_ns));
     Duration::from_nanos(step_ns.map_or(0, |step_ns| (age.as_nanos() % step_ns) as u64))
 }
 
-/// The last point of the period's grid.
+/// The most recent point of the grid that `period` uses.
 fn last(period: Duration) -> Instant {
     let now = Instant::now();
     let age = running::origin().map(|origin| now.into_std().saturating_duration_since(origin));

@@ -1,4 +1,4 @@
-//! The one rate limiter: a token bucket that can go into debt.
+//! The shared rate limiter: a token bucket that can go into debt.
 //!
 //! Work is charged once its size is known, and further work waits until the debt is repaid. The
 //! limiter reads no clock and never sleeps, so threads, tasks and the simulation can all use it.
@@ -10,7 +10,7 @@ const DELAY_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A point in monotonic time.
 pub trait Moment: Copy + Ord {
-    /// Zero if `earlier` is later.
+    /// The time since `earlier`, or zero if `earlier` is later.
     fn since(self, earlier: Self) -> Duration;
     fn after(self, wait: Duration) -> Self;
 }
@@ -36,7 +36,7 @@ impl Moment for i64 {
     }
 }
 
-/// Holds work of any unit to a rate.
+/// Limits the rate of work, which may be counted in any unit.
 #[derive(Debug, Clone, Copy)]
 pub struct Limiter<T = Instant> {
     per_second: f64,
@@ -58,7 +58,7 @@ impl<T: Moment> Limiter<T> {
         Self { savings_max: time, ..self }
     }
 
-    /// Starts with all that it can save.
+    /// Fills the bucket, so that a burst is possible at once.
     pub fn full(self) -> Self {
         Self { balance: self.capacity(), ..self }
     }
@@ -86,7 +86,7 @@ impl<T: Moment> Limiter<T> {
         (self.balance + earned).min(self.capacity())
     }
 
-    /// When `amount` is free, which must not exceed what can be saved.
+    /// The time at which the balance reaches `amount`, which must not exceed the bucket's capacity.
     pub fn free_at(&self, amount: f64) -> T {
         if amount <= self.balance {
             return self.counted;

@@ -5,6 +5,8 @@
 //! that costs more than it gains. So a task polls itself again, and the tasks that it wakes
 //! [`in_line`] run one after another on its worker.
 //!
+//! A *line* is a short queue of such tasks, each of which wakes the next after its poll.
+//!
 //! Invariant: a line is always held by a task that runs or has been woken. That task passes it on
 //! at the end of its poll, before it waits for the disk, and when it is dropped.
 
@@ -18,10 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Polls in a row before other tasks get a turn.
+/// The most polls in a row, before the task yields to others.
 const ROUNDS_MAX: usize = 4;
 
-/// tokio runs so many woken tasks in a row before it looks at its queue.
+/// The longest line. tokio runs this many woken tasks in a row before it looks at its queue.
 const LINE_MAX: usize = 3;
 
 /// The tasks that are to be woken, in order.
@@ -42,7 +44,7 @@ struct Flag {
 
 #[derive(Debug, Default)]
 struct Sleeper {
-    /// `None` while the task runs, and once it has been woken.
+    /// The task's waker. It is `None` while the task runs, and once it has been woken.
     task: Option<Waker>,
     /// The tasks that run after this task's next poll.
     line: Line,
@@ -60,7 +62,8 @@ impl Wake for Flag {
     }
 }
 
-/// Returns whether the task is in this thread's line.
+/// Adds the task to this thread's line if one is being formed and has space. Returns whether the
+/// task is in the line.
 fn join_line(flag: &Arc<Flag>) -> bool {
     IS_LINING_UP.get()
         && LINE.with_borrow_mut(|line| {
@@ -71,7 +74,7 @@ fn join_line(flag: &Arc<Flag>) -> bool {
         })
 }
 
-/// Wakes the first task that still sleeps, and leaves the others to it.
+/// Wakes the first task that still sleeps, and hands it the rest of the line.
 fn pass_on(line: Line) {
     let mut rest = line.into_iter();
     while let Some(next) = rest.next() {
@@ -99,8 +102,8 @@ impl<F: Fn()> Drop for Scope<F> {
     }
 }
 
-/// Runs `work`. If its results `are_small`, the first tasks that it wakes wait for the end of this
-/// poll, and then for one another.
+/// Runs `work`. If `are_small` says that the tasks which it wakes have little to do, the first few
+/// of them are woken after this poll, one after another.
 pub fn in_line<T>(are_small: bool, work: impl FnOnce() -> T) -> T {
     IS_LINING_UP.set(are_small && HAS_TURN.get());
     let _end = Scope(|| IS_LINING_UP.set(false));
@@ -116,7 +119,7 @@ impl Signal {
         Arc::clone(&self.0).into()
     }
 
-    /// Runs one poll of the task. Those that stand in line behind it come next.
+    /// Runs one poll of the task. Afterwards, the next task in its line is woken.
     pub fn turn<T>(&self, poll: impl FnOnce() -> T) -> T {
         let behind = std::mem::take(&mut self.0.sleeper.lock().line);
         LINE.with_borrow_mut(|line| line.extend(behind));
@@ -130,13 +133,14 @@ impl Signal {
         poll()
     }
 
-    /// Begins a round of polling. Returns whether it was woken since the last.
+    /// Begins a round of polling. Returns whether the task was woken since the last round.
     pub fn begin(&self) -> bool {
         self.0.sleeper.lock().task = None;
         self.0.is_raised.swap(false, SeqCst)
     }
 
-    /// Passes later wake-ups on to the task. After `false`, another round is due.
+    /// Passes later wake-ups on to the task. Returns `false` if it was woken during this round, and
+    /// so must poll again.
     pub fn can_sleep(&self, cx: &Context<'_>) -> bool {
         self.0.sleeper.lock().task = Some(cx.waker().clone());
         !self.0.is_raised.load(SeqCst)

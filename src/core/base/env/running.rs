@@ -2,7 +2,8 @@
 //!
 //! The monotonic clock goes on while a process is stopped or its container is frozen, so everything
 //! that it waited for would look late. A thread that does nothing else therefore ticks, and running
-//! time never gets far ahead of the last tick. That also holds for threads that resume before it.
+//! time never gets far ahead of the last tick. That also holds for threads that resume before the
+//! ticking one.
 //!
 //! Running time must never time a lease, because other nodes count that down during a pause.
 
@@ -26,7 +27,7 @@ static TICKS: Ticks = Ticks::new();
 #[derive(Debug)]
 struct Ticks {
     paused_ns: AtomicU64,
-    /// Where running time stands still until the next tick.
+    /// The value that running time cannot exceed until the next tick.
     ceiling_ns: AtomicU64,
 }
 

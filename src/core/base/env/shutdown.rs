@@ -2,15 +2,15 @@
 
 use tokio::sync::watch;
 
-/// The side that decides: created once by the node.
+/// Starts the shutdown. A node has one.
 #[derive(Debug)]
 pub struct Trigger(watch::Sender<bool>);
 
-/// The side that listens; cheap to clone, handed to every task.
+/// Tells a task that the shutdown has begun. It is cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Shutdown(watch::Receiver<bool>);
 
-/// A connected pair.
+/// Creates a trigger, and the listener that it notifies.
 #[must_use]
 pub fn channel() -> (Trigger, Shutdown) {
     let (sender, receiver) = watch::channel(false);
@@ -31,7 +31,8 @@ impl Shutdown {
         *self.0.borrow()
     }
 
-    /// Runs `work` until the shutdown, and returns only then.
+    /// Runs `work`, and cancels it at the shutdown. It returns only then, even if `work` ends
+    /// earlier.
     pub async fn bound(mut self, work: impl Future<Output = ()>) {
         tokio::select! {
             () = self.wait() => {}

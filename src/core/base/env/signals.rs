@@ -1,4 +1,5 @@
-//! SIGTERM and SIGINT for process 1 of a container, to which the kernel applies no default action.
+//! Handles SIGTERM and SIGINT in process 1 of a container, to which the kernel applies no default
+//! action.
 
 use super::spawn;
 use std::io;
@@ -23,14 +24,14 @@ pub fn end_as_usual() -> io::Result<()> {
             _ = interrupt.recv() => SignalKind::interrupt(),
         };
         if !IS_HANDLED.load(Ordering::Relaxed) {
-            // As a shell reports a process that the signal has ended.
+            // This is the exit code that a shell reports for a process that the signal has ended.
             std::process::exit(128 + kind.as_raw_value());
         }
     };
     spawn::thread("signals", move || runtime.block_on(watch)).map(drop)
 }
 
-/// Says that the caller now listens for both signals.
+/// Stops these signals from ending the process, because the caller now handles both.
 pub fn take_over() {
     IS_HANDLED.store(true, Ordering::Relaxed);
 }

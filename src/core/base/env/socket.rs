@@ -3,8 +3,8 @@
 use super::platform::is_linux;
 use std::os::fd::RawFd;
 
-/// The bytes that were written and not yet sent. A reset leaves the number as it was.
-/// Other systems say 0, so there bytes count as sent once the kernel has them.
+/// The bytes that were written and not yet sent. A reset leaves the number as it was. On other
+/// systems than Linux it is 0, so there bytes count as sent once the kernel has them.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux tells"))]
 #[cfg_attr(
     target_os = "linux",
@@ -24,7 +24,8 @@ pub fn unsent_bytes(socket: RawFd) -> usize {
     }
 }
 
-/// Whether unsent bytes will never leave.
+/// Whether the connection has ended, so that unsent bytes will never be sent. It is always `false`
+/// on other systems than Linux.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux tells"))]
 #[cfg_attr(target_os = "linux", expect(unsafe_code, reason = "the caller has a raw descriptor"))]
 pub fn is_broken(socket: RawFd) -> bool {

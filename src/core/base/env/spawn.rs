@@ -1,4 +1,4 @@
-//! Starting tasks whose panics are caught, counted and logged, never spread.
+//! Starts tasks and threads whose panics are caught, counted and logged.
 //!
 //! Invariant: a panic in one connection or one partition ends that task alone. The count of
 //! caught panics is a metric, and anything above zero is a bug.
@@ -49,13 +49,14 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<&str>().copied().or_else(owned).unwrap_or("no message")
 }
 
-/// A runtime that shuts down cannot cancel a task inside [`in_place`]. Tokio ends that task with
-/// this panic at its next timer, which amounts to the cancellation.
+/// Whether the runtime's shutdown caused this panic. A runtime that shuts down cannot cancel a task
+/// inside [`in_place`]. Tokio ends that task with this panic at its next timer, which amounts to
+/// the cancellation.
 fn is_shutdown_panic(panic: &(dyn Any + Send)) -> bool {
     panic_message(panic) == "A Tokio 1.x context was found, but it is being shutdown."
 }
 
-/// Keeps the process from printing that panic while it exits.
+/// Keeps the process from printing the panics with which tokio ends tasks during its shutdown.
 pub fn silence_shutdown_panics() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -151,8 +152,8 @@ pub fn keep_on_this_thread() {
     IS_SIMULATED.set(true);
 }
 
-/// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded
-/// runtime.
+/// Lets [`in_place`] hand over the calling thread's tasks. Only the threads of a multi-threaded
+/// runtime may call it.
 pub fn allow_handover() {
     CAN_HAND_OVER.set(true);
     super::memory::note_thread();
@@ -180,8 +181,8 @@ thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work` as an async worker, or not. A worker that uses the disk in memory outside of
-/// [`in_place`] panics.
+/// Runs `work` with this thread marked as an async worker, or as none. A worker that uses the
+/// in-memory disk outside of [`in_place`] panics.
 #[cfg(any(test, feature = "testing"))]
 pub fn as_worker<T>(is_worker: bool, work: impl FnOnce() -> T) -> T {
     let before = IS_WORKER.replace(is_worker);
@@ -195,20 +196,21 @@ pub(super) fn assert_may_wait() {
     assert!(!IS_WORKER.replace(false), "an async worker waits for the disk");
 }
 
-/// As [`in_place`], if `may_wait`.
+/// Runs `work` through [`in_place`] if `may_wait`, and directly otherwise.
 pub fn in_place_if<T>(may_wait: bool, work: impl FnOnce() -> T) -> T {
     if may_wait { in_place(work) } else { work() }
 }
 
-/// Saves handovers in recurring work that calls [`in_place`] either never or many times, such as a
-/// request's appends.
+/// Reduces the handovers of a worker's tasks to another thread, in recurring work that calls
+/// [`in_place`] either never or many times, such as a request's appends.
 #[derive(Debug, Default)]
 pub struct Handover {
     is_expected: AtomicBool,
 }
 
 impl Handover {
-    /// Runs `work`. If it needed several handovers last time, one is made ahead for all of them.
+    /// Runs `work`. If it called `in_place` more than twice last time, a single handover covers all
+    /// of it.
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         in_place_if(self.is_expected.load(Ordering::Relaxed), || {
             let before = WAITS.get();
@@ -237,7 +239,7 @@ pub fn lock_in_place<T>(mutex: &Mutex<T>) -> LockResult<MutexGuard<'_, T>> {
 }
 
 /// Does `work` for every item, on up to `threads_max` threads of its own, and returns when all are
-/// done. A panic ends the work on its item alone, counted.
+/// done. A panic is counted, and ends only the work on its item.
 pub fn in_parallel<T: Send>(
     task: &'static str,
     threads_max: usize,
@@ -266,7 +268,7 @@ pub fn in_parallel<T: Send>(
     });
 }
 
-/// Runs `work` on its own named thread. A panic inside ends the thread, counted.
+/// Runs `work` on its own named thread. A panic is counted, and ends only that thread.
 ///
 /// # Errors
 /// When the system refuses another thread.

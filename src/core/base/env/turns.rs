@@ -1,12 +1,12 @@
-//! A semaphore that is fair among owners: a free turn goes to the owner who holds the fewest, and
-//! then to the one who has gone longest without a new one.
+//! A semaphore that is fair among owners. Its permits are called turns. A free turn goes to the
+//! owner who holds the fewest, and then to the one who has gone longest without a new one.
 
 use super::sync::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Clones share the turns. The caller bounds the number of waiters.
+/// The semaphore, which its clones share. The caller bounds the number of waiters.
 #[derive(Debug, Clone)]
 pub struct Turns(Arc<Mutex<State>>);
 
@@ -22,12 +22,13 @@ struct State {
 #[derive(Debug, Default)]
 struct Owner {
     held: usize,
-    /// The ticket count at its arrival or its last turn.
+    /// The value of `tickets` when the owner arrived or last got a turn. The lowest has waited
+    /// longest.
     since: u64,
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// Held until it is dropped.
+/// One permit, which is held until it is dropped.
 #[derive(Debug)]
 pub struct Turn {
     turns: Turns,
@@ -55,7 +56,7 @@ impl State {
 }
 
 impl Turns {
-    /// With `per_owner` below `count`, one owner cannot make another wait.
+    /// Creates `count` turns. With `per_owner` below `count`, no single owner can take them all.
     pub fn new(count: usize, per_owner: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             free: count,
@@ -89,7 +90,8 @@ impl Turns {
 }
 
 impl Turn {
-    /// Whether an owner without a turn waits, and nobody holds more than this one's owner.
+    /// Whether this turn should be given up: an owner without a turn is waiting, and no owner holds
+    /// more turns than this one.
     pub fn is_wanted(&self) -> bool {
         let state = self.turns.0.lock();
         let held = || state.owners.values().map(|owner| owner.held);

@@ -5,7 +5,7 @@ use rustix::time::{ClockId, clock_gettime};
 use std::fs;
 use std::time::Duration;
 
-/// How the kernel counts CPU time for programs, per second.
+/// The ticks per second in which `/proc` reports CPU time.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// The resources that a process has used.
@@ -13,7 +13,7 @@ const TICKS_PER_SECOND: u64 = 100;
 pub struct Usage {
     /// CPU time since its start, in ms, to the nearest ten.
     pub cpu_ms: u64,
-    /// Memory that it has at the moment.
+    /// Its current resident memory.
     pub resident_bytes: u64,
 }
 
@@ -41,7 +41,8 @@ fn ms_of(time: &str) -> Option<u64> {
     parts.map(|(part, ms)| Some((part.parse::<f64>().ok()? * ms).round() as u64)).sum()
 }
 
-/// Resident memory without the program's code, which the kernel can take back. Only Linux tells.
+/// Resident memory without the program's code, which the kernel can take back. Only Linux reports
+/// it.
 pub fn anonymous_bytes() -> Option<u64> {
     bytes_of(&kernel_text("/proc/self/status")?, "RssAnon:")
 }
@@ -66,7 +67,8 @@ pub fn disk(path: &std::path::Path) -> Option<(u64, u64)> {
     Some((bytes(stat.f_blocks.saturating_sub(stat.f_bfree)), bytes(stat.f_bavail)))
 }
 
-/// User and system time. The name of the program, in brackets, may hold anything.
+/// The user and system time in a `stat` file. Fields are counted from the end of the program's
+/// name, which may contain any character.
 fn cpu_ms(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
@@ -77,13 +79,13 @@ fn resident_bytes(status: &str) -> Option<u64> {
     bytes_of(status, "VmRSS:")
 }
 
-/// What the kernel says in kB behind a name, in bytes.
+/// Reads the line that begins with `name`, and converts its value from kB to bytes.
 fn bytes_of(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Memory of this machine that programs could still have; nothing where the kernel does not tell.
+/// The machine's available memory, or `None` if the kernel does not report it.
 #[must_use]
 pub fn free_memory_bytes() -> Option<u64> {
     bytes_of(&kernel_text("/proc/meminfo")?, "MemAvailable:")
@@ -105,7 +107,8 @@ fn physical_bytes() -> Option<u64> {
     value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
 }
 
-/// A container may see its own group as the root, so a file may be missing at any level.
+/// The lowest memory limit of this process's control groups. A container may see its own group as
+/// the root, so a file may be missing at any level.
 fn control_group_limit(read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
     let limit = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -141,12 +144,13 @@ pub struct Machine {
     pub all_ticks: u64,
 }
 
-/// What the machine has done so far; nothing where the kernel does not tell.
+/// The machine's CPU time so far, or `None` if the kernel does not report it.
 #[must_use]
 pub fn of_machine() -> Option<Machine> {
     let text = kernel_text("/proc/stat")?;
     let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
-    // user, nice, system, idle, iowait, irq, softirq, steal; the others are in these.
+    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. They include the
+    // later ones.
     let ticks: Vec<u64> = fields.take(8).filter_map(|field| field.parse().ok()).collect();
     let all_ticks = ticks.iter().sum();
     let idle_ticks: u64 = ticks.iter().skip(3).take(2).sum();

@@ -1,15 +1,17 @@
 //! Holds back a thread's wake-ups while it works through a group of partitions.
 //!
-//! A task that is woken for the first partition would start a round for that one alone.
+//! A task that is woken for the first partition would otherwise run for that partition alone, and
+//! then again for the others.
 //!
-//! Invariant: nothing is held while the thread waits in [`super::spawn::in_place`].
+//! Invariant: no wake-up is held back while the thread waits in [`super::spawn::in_place`].
 
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// More distinct wakers than this are woken at once, which bounds the search for duplicates.
+/// The most wakers that are held back, which bounds the search for duplicates. Further ones are
+/// woken immediately.
 const HELD_MAX: usize = 64;
 
 thread_local! {
@@ -18,7 +20,7 @@ thread_local! {
     static HELD: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Wakes what is held, after a panic too.
+/// Wakes the held wakers when it is dropped, and so also after a panic.
 struct Release;
 
 impl Drop for Release {
@@ -44,7 +46,7 @@ pub fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
     })
 }
 
-/// Runs `work`, which may wait for long, with nothing held.
+/// Wakes the held wakers, and runs `work`, which may block, without holding any back.
 pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
     let was_holding = IS_HOLDING.get();
     drop(Release);

@@ -20,7 +20,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Certificates whose expiry is exported.
+/// The most certificates whose expiry is exported.
 const CERTIFICATES_MAX: usize = 64;
 
 thread_local! {

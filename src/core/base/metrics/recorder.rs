@@ -47,7 +47,8 @@ impl Recorder {
     pub fn new(is_detailed: bool) -> Self {
         let durations =
             || Family::<_, Histogram>::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
-        // A series that first appears with its first event shows no increase.
+        // These series start at zero, because Prometheus sees no increase in a series that appears
+        // with its first event.
         let zeroed = |label, values: [&'static str; 2]| {
             let family = Family::<Labels<1>, Counter>::default();
             for value in values {
@@ -72,7 +73,7 @@ impl Recorder {
         }
     }
 
-    /// A sync of that `scope` took so long. The disk calls this from any thread.
+    /// Records the duration of a sync. The disk calls this from any thread.
     pub(crate) fn synced(&self, scope: &'static str, elapsed: std::time::Duration) {
         if self.is_detailed {
             self.syncs.get_or_create(&[("scope", scope)]).observe(elapsed.as_secs_f64());

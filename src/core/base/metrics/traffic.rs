@@ -5,7 +5,7 @@ use crate::ordered::SortDyn as _;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::HashMap;
 
-/// Topics with traffic series of their own on one node. The rest share one series.
+/// The most topics that have their own traffic series on one node. The rest share one series.
 pub(crate) const TRAFFIC_TOPICS_MAX: usize = 1_000;
 
 /// The label of the topics beyond the cap. No topic can have this name.

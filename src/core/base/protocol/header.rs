@@ -146,7 +146,7 @@ pub fn encode_response<R: Request>(
     writer.into_chunks()
 }
 
-/// Reads a request's body, from a reader that stands behind the header. Bytes after the body are
+/// Reads a request's body, from a reader that has read the header. Bytes after the body are
 /// ignored, as Kafka's brokers ignore them.
 ///
 /// # Errors

@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub struct Tape<'a> {
     rest: &'a [u8],
     vocabulary: Option<&'a Vocabulary>,
-    /// `Struct.field`
+    /// The field that is being generated, as `Struct.field`.
     field: &'static str,
 }
 
@@ -31,7 +31,7 @@ pub struct Vocabulary {
 type Choices<T> = Vec<(&'static str, Vec<T>)>;
 
 impl<'a> Tape<'a> {
-    /// Reads `bytes`, and zeros for ever after.
+    /// Creates a tape that yields `bytes`, and then zeros without end.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, vocabulary: None, field: "" }
@@ -88,12 +88,13 @@ impl<'a> Tape<'a> {
         }
     }
 
-    /// Whether a field that may be null is.
+    /// Decides whether a nullable field is null.
     pub fn is_null(&mut self) -> bool {
         self.byte() % 4 == 1
     }
 
-    /// How many entries or bytes: few as a rule, sometimes more than one byte can count.
+    /// A number of entries or bytes. It is usually small, but sometimes needs a varint of two
+    /// bytes.
     pub fn length(&mut self) -> usize {
         match self.byte() {
             0 => 0,

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a field that a version does not carry decodes to its default, and is left out when
 //! encoding. Null is written only where the version allows it; elsewhere an empty value goes out
-//! instead (a null where a client does not expect one ends that client).
+//! instead (an unexpected null crashes a client).
 
 use super::primitives::{DecodeError, Reader, Writer};
 use super::sample::Tape;
@@ -48,7 +48,7 @@ pub trait Request: Message {
     type Response: Message;
 }
 
-/// How a field is laid out where it stands.
+/// What decides the encoding of a field in one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
     /// The message's version.
@@ -63,31 +63,31 @@ pub struct Layout {
 pub trait Wire: Sized {
     /// Fewest bytes that a value takes in this layout.
     fn bytes_min(layout: Layout) -> usize;
-    /// Reads one.
+    /// Reads a value.
     ///
     /// # Errors
     /// Whatever is wrong with the bytes.
     fn read(reader: &mut Reader, layout: Layout) -> Result<Self, DecodeError>;
-    /// Writes it.
+    /// Writes the value.
     fn write(&self, writer: &mut Writer, layout: Layout);
     /// What the field is in versions that do not carry it, unless the schema says otherwise.
     fn absent() -> Self;
-    /// Makes one up, for tests.
+    /// Generates a value, for tests.
     fn sample(tape: &mut Tape<'_>, layout: Layout) -> Self;
 }
 
-/// A value whose layout knows null.
+/// A value whose encoding can express null.
 pub trait WireNullable: Wire {
-    /// Fewest bytes, null included.
+    /// The fewest bytes that a value or a null takes.
     fn bytes_min_nullable(layout: Layout) -> usize {
         Self::bytes_min(layout)
     }
-    /// Reads one, or null.
+    /// Reads a value, or null.
     ///
     /// # Errors
     /// Whatever is wrong with the bytes.
     fn read_nullable(reader: &mut Reader, layout: Layout) -> Result<Option<Self>, DecodeError>;
-    /// Writes it, or null.
+    /// Writes the value, or null.
     fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout);
 }
 
@@ -494,7 +494,7 @@ macro_rules! schema {
     )*};
 }
 
-/// Makes messages of two structures, and a request of the first.
+/// Implements `Message` for a request and its response, and `Request` for the request.
 #[macro_export]
 macro_rules! request {
     ($request:ident => $response:ident, $key:ident, $versions:expr, flexible $flexible:expr) => {
@@ -549,7 +549,8 @@ macro_rules! or_absent {
     };
 }
 
-/// Keeps the statements only for fields of that kind, so that the others cost no compile time.
+/// Expands to its body only if the field is `tagged` or `untagged` as stated, so that other fields
+/// cost no compile time.
 #[macro_export]
 macro_rules! by_tag {
     ([] untagged { $($body:tt)* }) => { $($body)* };
@@ -557,7 +558,7 @@ macro_rules! by_tag {
     ([$($tag:literal)?] $kind:ident { $($body:tt)* }) => {};
 }
 
-/// Whether a version lies in a range that may not be given.
+/// Whether a version lies in an optional range. Without a range, it is `false`.
 #[macro_export]
 macro_rules! holds {
     ($version:ident) => {

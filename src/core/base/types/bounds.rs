@@ -44,6 +44,7 @@ pub enum Writers {
     All,
     /// The topic has moved to another cluster. Open transactions may still end.
     Coordinators,
+    /// The partition is a mirror's copy, so only the mirror may append.
     Mirror,
 }
 
@@ -58,7 +59,8 @@ pub struct Commit {
 }
 
 impl LogBounds {
-    /// The higher of each offset, and the later tier and commit.
+    /// Takes the higher of each offset, and the later tier and commit. If the rewinds differ, the
+    /// offsets and the commit come from the bounds with the later one.
     pub fn merged(self, other: Self) -> Self {
         let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {

@@ -21,10 +21,10 @@ impl Due {
     }
 }
 
-/// Epoch milliseconds or seconds, as text or from Java's `LongSerializer`, or RFC 3339. Fractions
-/// round up.
+/// Parses an RFC 3339 time, or epoch milliseconds or seconds as text or from Java's
+/// `LongSerializer`. Fractions round up.
 pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
-    // As milliseconds, these would be in January or February 1970, which nobody means.
+    // Numbers in this range count as seconds, because as milliseconds they would be in early 1970.
     let of_number = |number: i64| {
         let is_seconds = (1_000_000_000..5_000_000_000).contains(&number);
         Some(TimestampMs(if is_seconds { number * 1_000 } else { number }))

@@ -4,7 +4,8 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DirectWrites {
     None,
-    /// Consumers read from leaders, so only a leader's pages are likely to be used.
+    /// Only followers bypass the cache. Consumers read from leaders, so only a leader's pages are
+    /// likely to be used.
     #[default]
     Followers,
     All,

@@ -1,9 +1,9 @@
 //! Where a topic's partitions ended before partitions were added.
 //!
-//! New partitions move keys, so a reader that needs the order of a key's records reads every
-//! partition up to these ends first. The ends are taken before the new count is visible, so no
-//! record below them was partitioned by it. A producer with stale metadata may still write above
-//! them by the former count.
+//! Adding partitions changes the partition of a key, so a reader that needs the order of a key's
+//! records reads every partition up to these ends first. The ends are taken before the new count is
+//! visible, so no record below them was partitioned by the new count. A producer with stale
+//! metadata may still write above them by the former count.
 
 use super::Offset;
 
@@ -11,13 +11,15 @@ use super::Offset;
 /// it reaches backups, buckets and mirrors.
 pub const ENDS_CONFIG: &str = "purlin.former.ends";
 
-/// For each addition of partitions, the end of every partition that there was. The counts rise.
+/// For each addition of partitions, the end offsets of the partitions that existed before it. Each
+/// entry has more partitions than the previous one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FormerEnds(Vec<Vec<Offset>>);
 
 impl FormerEnds {
-    /// Reads the config of a topic with so many partitions. It skips malformed entries, and those
-    /// of an addition that has not happened: one that failed, or that a copy of the topic lacks.
+    /// Reads the config of a topic that has `partitions` partitions. It skips malformed entries,
+    /// and those of an addition that has not happened: one that failed, or that a copy of the topic
+    /// lacks.
     pub fn parse(value: &str, partitions: usize) -> Self {
         let parse_end = |end: &str| end.parse().ok().filter(|end| *end >= 0).map(Offset);
         let mut all: Vec<Vec<Offset>> = Vec::new();
@@ -29,7 +31,7 @@ impl FormerEnds {
         Self(all)
     }
 
-    /// Oldest first.
+    /// The end offsets before each addition, oldest first.
     pub fn additions(&self) -> &[Vec<Offset>] {
         &self.0
     }
@@ -44,7 +46,8 @@ impl FormerEnds {
         self.0.push(ends);
     }
 
-    /// Lowers the ends to those of a copy, which gives the higher offsets to other records.
+    /// Lowers the ends to `limits`, where a copy of the topic ends. The copy will use the higher
+    /// offsets for other records.
     pub fn truncate(&mut self, limits: &[Offset]) {
         for (end, limit) in self.0.iter_mut().flat_map(|ends| ends.iter_mut().zip(limits)) {
             *end = (*end).min(*limit);

@@ -54,6 +54,7 @@ impl ClusterId {
         self.origin() == other.origin()
     }
 
+    /// For a separated copy, the last 8 bytes of the original's id.
     fn origin(self) -> u64 {
         let (head, tail) = self.halves();
         head ^ tail

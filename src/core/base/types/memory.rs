@@ -1,7 +1,8 @@
 //! A node's memory budget, and its division among the pools.
 //!
 //! The shares add up to 63/64. The rest is for replication, the quorum, partitions and connections.
-//! An open HTTP port adds parts of its own, so every share shrinks a little.
+//! That sum leaves out the two HTTP pools. An open HTTP port adds them, so every share shrinks a
+//! little.
 
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;
@@ -39,7 +40,7 @@ impl Pool {
     pub const IDEMPOTENCY_KEYS: Self = Self::new("idempotency_keys", 1, u64::MAX);
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
-    /// Responses of the sources of mirrors.
+    /// The responses that mirrors receive from their source clusters.
     pub const MIRRORS: Self = Self::new("mirrors", 1, 128);
 
     const fn new(name: &'static str, parts: u64, mib_max: u64) -> Self {
@@ -65,6 +66,7 @@ impl MemoryBudget {
         Self { bytes: bytes.max(BYTES_MIN), parts: PARTS }
     }
 
+    /// Adds the two HTTP pools, which shrinks the other shares.
     #[must_use]
     pub fn with_http(self) -> Self {
         Self { parts: PARTS + Pool::HTTP_BODIES.parts + Pool::HTTP_RESPONSES.parts, ..self }

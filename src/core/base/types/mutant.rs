@@ -19,14 +19,14 @@ impl fmt::Display for Mutant {
 }
 
 impl Mutant {
-    /// Whether this guard is to be left out, on this thread.
+    /// Whether this bug is switched on for the calling thread.
     #[must_use]
     #[inline]
     pub fn is_active(self) -> bool {
         HAS_BUGS && active::get() == Some(self)
     }
 
-    /// Leaves this guard out in the whole process, for good. Only the first call counts.
+    /// Switches this bug on for the whole process, permanently. Only the first call counts.
     pub fn for_this_process(self) {
         active::for_this_process(Some(self));
     }
@@ -37,7 +37,7 @@ impl Mutant {
         Self::ALL.iter().copied().find(|mutant| mutant.name() == name)
     }
 
-    /// Runs `work` with this guard left out, on this thread alone.
+    /// Runs `work` with this bug switched on, on this thread alone.
     pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
         let _until_the_end = active::Set::new(self);
         work()
@@ -77,7 +77,7 @@ pub(crate) mod active {
         None
     }
 
-    /// Puts back what was before when it is dropped, by a panic too.
+    /// Restores the thread's previous bug when it is dropped, and so also after a panic.
     pub(super) struct Set(Option<Mutant>);
 
     impl Set {

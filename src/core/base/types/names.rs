@@ -108,7 +108,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Pairs the two.
+    /// Names one partition of a topic.
     #[must_use]
     pub fn new(topic: TopicName, partition: PartitionIndex) -> Self {
         Self { topic, partition }

@@ -59,8 +59,8 @@ impl Sequence {
     /// "No sequence": a batch of a producer without idempotence.
     pub const NONE: Self = Self(-1);
 
-    /// The sequence `count` records later, wrapped as Kafka wraps it. Total, because both numbers
-    /// may come from a batch that nobody has checked yet.
+    /// The sequence `count` records later, wrapped as Kafka wraps it. It never panics, because both
+    /// numbers may come from a batch that nobody has checked yet.
     #[must_use]
     pub fn plus(self, count: i32) -> Self {
         const SEQUENCES: i64 = 1 << 31;

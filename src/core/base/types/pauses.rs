@@ -55,14 +55,16 @@ impl Pauses {
         self.0.len()
     }
 
-    /// The same times for every offset, as a copy needs them that numbers its records anew.
+    /// The same pauses, but covering every offset, for a copy that assigns new offsets to its
+    /// records.
     #[must_use]
     pub fn for_all_offsets(&self) -> Self {
         let widen = |pause: &Pause| Pause { time: pause.time.clone(), ends: Vec::new() };
         Self(self.0.iter().map(widen).collect())
     }
 
-    /// One partition's part. A partition that was added after a pause is not covered by it.
+    /// The pauses that apply to one partition. A partition that was added after a pause is not
+    /// covered by it.
     pub fn partition(&self, index: PartitionIndex) -> PartitionPauses {
         let own = self.0.iter().filter_map(|Pause { time, ends }| {
             if ends.is_empty() {
@@ -74,7 +76,8 @@ impl Pauses {
     }
 
     /// Adds a pause for partitions that end at `ends`. Time that is covered already is left out, so
-    /// the call can be repeated. Earlier pauses lose the offsets that other records will get.
+    /// the call can be repeated. The ends of earlier pauses are lowered to `ends`, because new
+    /// records will get the higher offsets.
     pub fn push(&mut self, time: Range<TimestampMs>, ends: Vec<Offset>) {
         for (end, limit) in self.0.iter_mut().flat_map(|pause| pause.ends.iter_mut().zip(&ends)) {
             *end = (*end).min(*limit);
@@ -86,7 +89,7 @@ impl Pauses {
         }
     }
 
-    /// Whether these have the time of every pause of `other`.
+    /// Whether every pause of `other` is among these, compared by time alone.
     pub fn includes(&self, other: &Self) -> bool {
         other.0.iter().all(|pause| self.0.iter().any(|own| own.time == pause.time))
     }

@@ -5,10 +5,10 @@ use super::tier::Pointer;
 use super::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-/// Holds the positions of pipelines, and is in restore points unless it opts out.
+/// The topic with the positions of pipelines. Restore points include it, unless it opts out.
 pub const PIPELINES_TOPIC: &str = "_purlin_connect";
 
-/// The name of a pipeline follows this in the name of its consumer group.
+/// A pipeline's consumer group is named by this prefix and the pipeline's name.
 pub const PIPELINE_GROUP_PREFIX: &str = "purlin-connect-";
 
 /// A leader's offsets while no transaction is committing.
@@ -20,10 +20,11 @@ pub struct OffsetSnapshot {
     pub end: Offset,
 }
 
-/// A copy of records that no tier has. It grows with each point, until a new one replaces it.
+/// A copy in the bucket of records that the remote tier lacks. It grows with each restore point,
+/// until a new one replaces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Its `cluster` is the snapshot's own random id.
+    /// The copy's manifest. The pointer's `cluster` is the snapshot's own random id.
     pub pointer: Pointer,
     pub begun: TimestampMs,
 }
@@ -31,6 +32,7 @@ pub struct Snapshot {
 /// A snapshot of offsets whose records are in the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
+    /// The partition's offsets at the restore point.
     pub cut: OffsetSnapshot,
     /// The copied records. For a tiered partition, they are only those from the stable offset on.
     pub snapshot: Option<Snapshot>,

@@ -14,7 +14,7 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
 /// When a mirror's copy last had all records of its source. It is not stored: DescribeConfigs
-/// returns it by name, so that a backup can make a pause of the time since.
+/// returns it by name, so that a backup can record the time since then as a retention pause.
 pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy.
@@ -42,7 +42,7 @@ pub fn stand_in_id(topic: &str) -> TopicId {
 }
 
 /// Whether two ids under one name can be those of one topic. Kafka's topics get their ids only when
-/// its protocol is raised, so a zero id proves nothing.
+/// the inter-broker protocol is upgraded, so a zero id proves nothing.
 pub fn may_be_same_topic(one: TopicId, other: TopicId) -> bool {
     one == other || one.is_zero() || other.is_zero()
 }

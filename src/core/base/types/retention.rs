@@ -14,19 +14,18 @@ impl RetentionTime {
         (deletes && ms >= 0).then_some(Self { ms })
     }
 
-    /// Whether the next pass may delete a record with this timestamp. A negative one stands for
-    /// none.
+    /// Whether the next retention pass may delete a record with this timestamp. A negative
+    /// timestamp means that the record has none, and gives `false`.
     pub fn has_expired(self, timestamp: TimestampMs, now: TimestampMs) -> bool {
         (0..now.0.saturating_sub(self.ms)).contains(&timestamp.0)
     }
 
-    /// Whether a job that is written now may be deleted before this delay is over.
+    /// Whether a record that is written now may be deleted before its delivery delay is over.
     pub fn ends_within(self, delay_ms: i64) -> bool {
         delay_ms > 0 && delay_ms >= self.ms
     }
 
-    /// Whether records would lose a noticeable part of their time if this outage counted towards
-    /// it.
+    /// Whether this outage would take up more than 1% of the retention time.
     pub fn is_shortened_by(self, outage_ms: i64) -> bool {
         outage_ms > self.ms / 100
     }

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Begins the value of `purlin.restore` while a topic is restored from a tier. Nothing is uploaded
-/// meanwhile.
+/// The prefix of the value of `purlin.restore` while a topic is restored from a tier. Nothing is
+/// uploaded meanwhile.
 pub const ATTACH_MARKER: &str = "tier:";
 
-/// Names an object of one partition. It is never used again.
+/// Identifies an object of one partition in the bucket. An id is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectId {
     /// The generation of the only manifest that can add the object to the log.
@@ -52,7 +52,7 @@ impl Pointer {
 /// A partition's remote tier, as the metadata stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Tier {
-    /// Grows with every change of the pointer.
+    /// A counter that grows with every change of the pointer.
     pub generation: u64,
     /// The log start offset over both tiers.
     pub start: Offset,
@@ -131,18 +131,21 @@ pub struct Attachment {
     pub url: String,
     pub cluster: ClusterId,
     pub topic: TopicId,
-    /// Later uploads are left out.
+    /// The offset at which the attached records end. Later uploads are left out.
     pub end: Offset,
-    /// A retired head's pointer with a log start, to attach in place of the newest head.
+    /// The pointer and log start of a retired head, to attach in place of the newest head. A head
+    /// is retired once a commit has dropped records that it covers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retired: Option<(Pointer, Offset)>,
 }
 
-/// What a cluster does about a bucket that is ahead of it.
+/// What a cluster does if the bucket has a later history than its metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resolution {
+    /// The cluster continues the bucket's history.
     Adopt,
+    /// The cluster keeps its own history, and writes under a new prefix.
     Leave,
 }
 

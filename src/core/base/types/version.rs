@@ -4,8 +4,8 @@
 //! the previous release lacks is used only once its feature is enabled. A released version never
 //! changes.
 //!
-//! Only the previous release's version and the latest one run. An older cluster migrates before it
-//! serves.
+//! A node serves only at the previous release's version or the latest one. An older cluster
+//! migrates before it serves.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,12 +23,12 @@ pub struct MetadataVersion(pub i16);
 /// Behaviour that the previous release lacks, and that finalising the latest version enables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// A move can have a throttle, which ends with it.
+    /// A partition move can have a throttle, which ends with it.
     MoveThrottles,
-    /// No leader offers consumers a follower that is about to go, so that follower can send them
-    /// back.
+    /// No leader directs consumers to a follower that is about to leave, so that follower can send
+    /// them back to the leader.
     FitFollowers,
-    /// A protected copy refuses the configs of its source by which it would keep less.
+    /// A protected copy refuses those configs of its source that would shorten its retention.
     ProtectedCopies,
     /// The metadata can store the host names of the HTTP ports without a login.
     AllowedHosts,
@@ -56,7 +56,8 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// The first version with this feature. A release deletes the gates of the one before it.
+    /// The first version with this feature. It is always the latest one, because each release
+    /// deletes the feature gates of the previous release.
     #[must_use]
     pub const fn since(self) -> MetadataVersion {
         MetadataVersion::LATEST

@@ -2,7 +2,7 @@
 
 use crate::env::rng::Seeded;
 
-/// A power cut keeps or loses each of these on its own.
+/// A power cut keeps or loses each sector of a write independently.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ impl Content {
             0 => {}
             1 => pending.into_iter().for_each(|change| self.keep(change)),
             2 => {
-                // A prefix, whose last change is torn.
+                // The first changes survive, and the one after them is torn.
                 let whole = rng.below(count as u64 + 1) as usize;
                 for (index, change) in pending.into_iter().enumerate().take(whole + 1) {
                     if index < whole {

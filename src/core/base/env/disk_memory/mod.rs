@@ -1,12 +1,12 @@
 //! A disk in memory that forgets what was not synced.
 //!
 //! It keeps every promise of [`super::disk`] and no more. After [`MemoryDisk::crash`] a file holds
-//! what was synced, plus any part of what was written since: all, nothing, a prefix, or loose
-//! sectors of loose writes. A name that was made, moved or removed without a directory sync may
+//! what was synced, plus any part of what was written since: all, nothing, a prefix, or arbitrary
+//! sectors of arbitrary writes. A name that was made, moved or removed without a directory sync may
 //! or may not be as it was. A sync that failed loses what it should have synced, and a later one
 //! that succeeds does not bring it back.
 //!
-//! Everything follows from the seeds that the test passes in; a run can be repeated.
+//! All randomness comes from the seeds that the test passes in, so a run can be repeated.
 
 mod content;
 mod state;
@@ -43,7 +43,7 @@ pub enum OpKind {
     CreateDir,
     /// Making a file.
     CreateFile,
-    /// Any of them but `Open` and `Read`.
+    /// Any operation except `Open` and `Read`.
     AnyChange,
 }
 
@@ -67,7 +67,8 @@ impl MemoryDisk {
     fn state(&self) -> MutexGuard<'_, State> {
         #[cfg(any(test, feature = "testing"))]
         super::spawn::assert_may_wait();
-        // A test that panicked elsewhere has failed already; the state itself is never half done.
+        // The lock needs no poisoning, because a test that panicked while it held the lock has
+        // failed already.
         self.0.lock()
     }
 
@@ -83,13 +84,14 @@ impl MemoryDisk {
         self.state().cut_at = Some(change);
     }
 
-    /// The power cut and the next boot: unsynced bytes and names survive or not, as `seed` says;
-    /// files that were open are gone, faults are forgotten, power is on again.
+    /// Simulates a power cut and the next boot. `seed` decides which unsynced bytes and names
+    /// survive. Open files become unusable, and the faults from `fail` are cleared.
     pub fn crash(&self, seed: u64) {
         self.state().crash(seed);
     }
 
-    /// An independent copy, unsynced bytes and all. Files that are open stay with the original.
+    /// An independent copy, which includes the unsynced bytes. Files that are open stay with the
+    /// original.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self(Arc::new(Mutex::new(self.state().clone())))
@@ -108,13 +110,13 @@ impl MemoryDisk {
         self.state().capacity = Some(bytes);
     }
 
-    /// After `count` more of them, calls that need a file descriptor fail with `EMFILE`: opening a
-    /// file, and listing or syncing a directory. `None` lifts the limit.
+    /// Allows `count` more calls that need a file descriptor (opening a file, and listing or
+    /// syncing a directory). Later ones fail with `EMFILE`. `None` lifts the limit.
     pub fn limit_opens(&self, count: Option<u64>) {
         self.state().opens_left = count;
     }
 
-    /// Flips one bit of a file, stored and cached, behind the back of whoever wrote it.
+    /// Flips one bit of a file, in both its durable and its cached content.
     ///
     /// # Panics
     /// When there is no such byte.
@@ -124,8 +126,8 @@ impl MemoryDisk {
         state.inode(inode).flip_bit(usize::try_from(byte).expect("a small file"), bit);
     }
 
-    /// A bad sector: every read of this byte fails with `EIO`, also after a crash, until the byte
-    /// is overwritten or truncated.
+    /// Simulates a bad sector: every read of this byte fails with `EIO`, also after a crash, until
+    /// the byte is overwritten or truncated.
     ///
     /// # Panics
     /// When there is no such file.
@@ -148,19 +150,19 @@ impl MemoryDisk {
         self.state().unreadable.clear();
     }
 
-    /// The bytes of files that [`DiskFile::release_pages`] was told of, in that order.
+    /// The ranges that were passed to [`DiskFile::release_pages`], in the order of the calls.
     #[must_use]
     pub fn released(&self) -> Vec<Range<u64>> {
         self.state().released.clone()
     }
 
-    /// The bytes of files that [`DiskFile::set_aside`] was told of, in that order.
+    /// The ranges that were passed to [`DiskFile::set_aside`], in the order of the calls.
     #[must_use]
     pub fn set_aside(&self) -> Vec<Range<u64>> {
         self.state().set_aside.clone()
     }
 
-    /// The bytes of files that [`DiskFile::write_direct_at`] wrote, in that order.
+    /// The ranges that [`DiskFile::write_direct_at`] wrote, in the order of the calls.
     #[cfg(any(test, feature = "testing"))]
     pub fn direct_writes(&self) -> Vec<Range<u64>> {
         self.state().direct_writes.clone()
@@ -208,7 +210,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// An open file; useless after a crash, as a real one would be.
+/// An open file. It cannot be used after a crash.
 #[derive(Debug)]
 struct MemoryFile {
     disk: MemoryDisk,

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::{Component, Path};
 
 const ROOT: u64 = 0;
-/// What an unbounded disk says it has.
+/// The size that a disk without a set capacity reports.
 const CAPACITY_DEFAULT: u64 = 1 << 40;
 
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ pub(super) struct State {
     files: BTreeMap<u64, Content>,
     dirs: BTreeMap<u64, Directory>,
     next_id: u64,
-    /// Counts crashes; a file opened in an earlier boot is dead.
+    /// The number of crashes. A file that was opened before the last one cannot be used.
     pub(super) boot: u64,
     pub(super) changes: u64,
     pub(super) cut_at: Option<u64>,
@@ -211,7 +211,8 @@ impl State {
         })
     }
 
-    /// For changes of names: an injected fault leaves everything as it was.
+    /// Checks for a fault before a change of a name or a length. After an error, the change must
+    /// not be made. `false` means that it is made, but the power is cut meanwhile.
     fn check_name_change(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
         match self.fault_outcome(kind, path)? {
             FaultOutcome::Go => Ok(true),
@@ -524,7 +525,7 @@ impl State {
         Ok(())
     }
 
-    /// Meets the faults of a sync, and makes nothing durable.
+    /// Fails as a sync would, but makes nothing durable if it succeeds.
     pub(super) fn write_back(&mut self, inode: u64, path: &Path) -> io::Result<()> {
         match self.fault_outcome(OpKind::SyncData, path)? {
             FaultOutcome::Go => Ok(()),

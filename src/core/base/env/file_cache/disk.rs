@@ -15,7 +15,8 @@ pub(super) struct CachedDisk {
 }
 
 impl CachedDisk {
-    /// Runs `change`, which removes what is at `target`, and moves `source` there if there is one.
+    /// Runs `change`, which removes what is at `target` and may move `source` there, and updates
+    /// the names of the cached files to match.
     fn replace(
         &self,
         target: &Path,
@@ -24,8 +25,8 @@ impl CachedDisk {
     ) -> io::Result<()> {
         let doomed: Vec<_> = self.cache.registry().named(target).collect();
         for entry in &doomed {
-            // The file's readers go on, and a file without a name cannot be reopened, so it stays
-            // open.
+            // The file is opened now and kept open, because it may still have readers and cannot be
+            // reopened once it has no name.
             entry.set_removed(true);
             let _ = entry.with(&self.cache, |_| Ok(()));
         }

@@ -12,15 +12,15 @@ use std::{fmt, ops::Range};
 pub(super) struct Entry {
     pub(super) id: u64,
     disk: Arc<dyn Disk>,
-    /// For reopening, so it never creates or truncates.
+    /// The mode for reopening the file, which never creates or truncates it.
     mode: OpenMode,
     /// Locked for reading during every operation, so that none is in flight when it is closed.
     file: RwLock<State>,
-    /// `None` once it is removed. Locked while the name is opened or changed.
+    /// The file's path, or `None` once it is removed. It is locked during a reopen or a rename.
     pub(super) name: Mutex<Option<Arc<Path>>>,
-    /// Set from just before a removal.
+    /// Whether the file is removed, or is about to be.
     is_removed: AtomicBool,
-    /// Changed only under the registry's lock.
+    /// Whether the owner has dropped its handle. It changes only under the registry's lock.
     is_dropped: AtomicBool,
     last_used: AtomicU64,
     /// Completed writes, and how many of them a sync has covered.
@@ -89,7 +89,7 @@ impl Entry {
                 file
             }
         };
-        // Still under the lock, or the file could be closed again before its first use.
+        // The lock is still held, so that the file is not closed again before its first use.
         operation(&*file)
     }
 
@@ -107,7 +107,8 @@ impl Entry {
         }
     }
 
-    /// Closes a file that was taken as a victim, or else returns it to the open ones.
+    /// Closes a file that was chosen for eviction, and returns whether it did. A file that must
+    /// stay open is registered again.
     pub(super) fn close(self: &Arc<Self>, cache: &FileCache) -> bool {
         let is_closed = self.try_close();
         if !is_closed {
@@ -212,7 +213,7 @@ impl DiskFile for Handle {
         self.with(|file| file.read_at(buffer, position))
     }
 
-    /// Declines for a closed file, because reopening it may wait.
+    /// Returns `None` for a closed file, because reopening it may wait.
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         self.entry.touch(&self.cache);
         match &*self.entry.file.try_read()? {
@@ -241,7 +242,7 @@ impl DiskFile for Handle {
         self.change(|file| file.set_len(length))
     }
 
-    /// Leaves it to the sync to report a file that cannot be reopened.
+    /// Succeeds if the file cannot be reopened, because the following sync handles that case.
     fn write_back(&self) -> io::Result<()> {
         self.with(|file| Ok(file.write_back())).unwrap_or(Ok(()))
     }
@@ -253,7 +254,7 @@ impl DiskFile for Handle {
             return Err(io::Error::new(*kind, why.clone()));
         }
         match synced {
-            // It was synced when it was closed.
+            // The file is gone, but it was synced when it was closed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             synced => synced?,
         }

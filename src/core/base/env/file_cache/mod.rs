@@ -6,7 +6,7 @@
 //!   write-back error once nobody has the file open. If that sync fails, all later ones do.
 //! - A handle never reaches another file. It follows the renames and removals of its disk, and a
 //!   reopened file must have the identity of the closed one. Otherwise it reports `NotFound`.
-//! - A removed file stays open, unless such files take more than a quarter of the descriptors.
+//! - A removed file stays open, unless such files take more than a quarter of the open ones.
 //! - Using an open file takes no shared lock and no extra system call.
 //! - An operation that fails for lack of descriptors has done nothing, and can be repeated.
 //!
@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-/// Files that are closed at once when the descriptors are used up, if some need a sync.
+/// The most files that are closed in one batch, if some of them need a sync.
 const CLOSE_BATCH_FILES_MAX: usize = 128;
 
 /// Threads that sync the files of such a batch.
@@ -43,7 +43,7 @@ const DESCRIPTOR_WAIT_MS: u64 = 1_000;
 /// The descriptors that log files share with client connections.
 #[derive(Debug)]
 pub struct FileCache {
-    /// `None` follows the process's limit.
+    /// The number of descriptors. If it is `None`, the number is derived from the process's limit.
     fixed_budget: Option<usize>,
     registry: Mutex<Registry>,
     /// Counts the opens. It gives entries their ids, and orders their uses.
@@ -58,12 +58,13 @@ struct Registry {
     open: HashMap<u64, Arc<Entry>>,
     /// Files that a thread has taken out of `open` to close them.
     closing: usize,
+    /// The descriptors that connections hold.
     leased: usize,
-    /// Read again whenever it seems used up.
+    /// The number of descriptors for files and connections. It is recomputed when all seem taken.
     budget: usize,
 }
 
-/// A descriptor that files must leave to a connection, until this is dropped.
+/// Reserves one of the cache's descriptors for a connection, until it is dropped.
 #[derive(Debug)]
 pub struct Lease(Arc<FileCache>);
 
@@ -90,7 +91,7 @@ impl FileCache {
         Arc::new(disk::CachedDisk { inner, cache: Arc::clone(self) })
     }
 
-    /// Takes a descriptor for a connection, and closes files if that leaves none.
+    /// Takes a descriptor for a connection, and closes files if no descriptor is left then.
     pub async fn lease(self: &Arc<Self>) -> Lease {
         self.registry().leased += 1;
         let lease = Lease(Arc::clone(self));
@@ -127,11 +128,13 @@ impl FileCache {
         used >= registry.budget
     }
 
+    /// Closes files until a descriptor is free, or no more can be closed.
     fn make_room(&self) {
         while self.is_full() && self.close_some() {}
     }
 
-    /// Runs `open`, and again after closing files if other uses have taken the descriptors.
+    /// Runs `open`. If the process is out of descriptors, this closes some files and tries once
+    /// more.
     fn retrying(
         &self,
         open: impl Fn() -> io::Result<Arc<dyn DiskFile>>,
@@ -142,7 +145,7 @@ impl FileCache {
         }
     }
 
-    /// Closes a batch of files, so that the cost of choosing and syncing them is rare. Returns
+    /// Closes a batch of files, which spreads the cost of choosing and syncing them. Returns
     /// whether any was closed.
     fn close_some(&self) -> bool {
         let victims = self.registry().take_victims();
@@ -159,7 +162,7 @@ impl FileCache {
 }
 
 impl Registry {
-    /// Prefers files that need no sync, and then those that were not used for longest.
+    /// Chooses the files to close: first those that need no sync, then the least recently used.
     fn take_victims(&mut self) -> Vec<Arc<Entry>> {
         let removed = self.open.values().filter(|entry| entry.is_removed()).count();
         let takes_removed = removed > self.open.len() / 4;
@@ -168,7 +171,8 @@ impl Registry {
             false => Some((entry.is_dirty(), entry.last_used(), entry.id)),
         };
         let mut ranks: Vec<_> = self.open.values().filter_map(|entry| rank(entry)).collect();
-        // Ranking takes every open file, so the batch grows with them, unless it needs syncs.
+        // Ranking visits every open file, so the batch grows with their number. It is capped only
+        // if it includes files that need a sync.
         let clean = ranks.iter().filter(|(is_dirty, ..)| !is_dirty).count();
         let count = (ranks.len() / 16).clamp(1, clean.max(CLOSE_BATCH_FILES_MAX));
         if count < ranks.len() {
@@ -189,8 +193,8 @@ impl Registry {
     }
 }
 
-/// Each component with a zero after it, so that a directory's key begins those of its files.
-/// Comparing paths would parse them each time.
+/// A path's components, each followed by a zero, so that a directory's key is a prefix of the keys
+/// of its files. Comparing paths would parse them each time.
 fn sort_key(path: &Path) -> Vec<u8> {
     let mut key = Vec::with_capacity(path.as_os_str().len() + 2);
     for component in path {

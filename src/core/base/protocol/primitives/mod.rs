@@ -9,7 +9,7 @@ pub use writer::Writer;
 
 use bytes::Bytes;
 
-/// Why bytes are not the message that they should be.
+/// The reason that a message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The frame ends before the value does.
@@ -26,9 +26,9 @@ pub enum DecodeError {
     /// More entries than the bytes that are left could hold, or than [`crate::limits`] allows.
     #[error("{count} entries cannot fit in the {left} bytes that are left")]
     Count {
-        /// What the frame claims.
+        /// The count in the frame.
         count: usize,
-        /// Bytes after the claim.
+        /// The bytes that follow the count.
         left: usize,
     },
     /// The values would take far more memory than the frame.
@@ -43,7 +43,7 @@ pub enum DecodeError {
     /// `TAGGED_FIELDS_MAX`.
     #[error("{0} tagged fields in one structure")]
     TaggedFields(usize),
-    /// Null where this version knows no null.
+    /// A field is null, which this version does not allow.
     #[error("null where a value must be")]
     Null,
     /// Text that is not UTF-8.

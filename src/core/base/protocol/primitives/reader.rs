@@ -8,7 +8,7 @@ use crate::limits;
 use crate::protocol::Str;
 use bytes::Bytes;
 
-/// Unknown tagged fields kept per structure (Kafka 4.4's own bound).
+/// The most tagged fields in one structure (Kafka 4.4's own bound).
 const TAGGED_FIELDS_MAX: usize = 10_000;
 
 /// An entry of an array is small if it can be encoded in this many bytes.
@@ -110,7 +110,8 @@ impl Reader {
         Err(DecodeError::Varint)
     }
 
-    /// The length in front of a text or of bytes: nothing for null.
+    /// Reads the length of a string, of bytes or of an array. `None` is null. `short` marks a
+    /// string, whose length has two bytes outside flexible versions.
     fn length(&mut self, flexible: bool, short: bool) -> Result<Option<usize>, DecodeError> {
         let length = if flexible {
             i64::from(self.unsigned_varint()?) - 1
@@ -156,12 +157,12 @@ impl Reader {
         }
     }
 
-    /// The count in front of an array, or null: checked against the bytes that are left, at
-    /// `entry_bytes_min` an entry, and against the memory of `entry_memory` an entry.
+    /// Reads the length of an array, or `None` for null. The frame must have `entry_bytes_min`
+    /// bytes left for each entry, and the memory budget `entry_memory`.
     ///
     /// # Errors
-    /// [`DecodeError::Truncated`], [`DecodeError::Length`], [`DecodeError::Count`] or
-    /// [`DecodeError::Memory`].
+    /// [`DecodeError::Truncated`], [`DecodeError::Length`], [`DecodeError::Count`],
+    /// `DecodeError::Entries` or [`DecodeError::Memory`].
     pub fn count(
         &mut self,
         flexible: bool,
@@ -174,7 +175,7 @@ impl Reader {
         if !fits || count > limits::ARRAY_ENTRIES_MAX {
             return Err(DecodeError::Count { count, left });
         }
-        // An array of single bytes is a value, whose entries get no rows.
+        // An array of single bytes is exempt, because its entries cause no rows in a response.
         if entry_bytes_min <= SMALL_ENTRY_BYTES_MAX && entry_memory > 1 {
             let allowed = self.small_entries_left.checked_sub(count);
             self.small_entries_left = allowed.ok_or(DecodeError::Entries)?;
@@ -230,8 +231,8 @@ impl Reader {
                 self.budget = inner.budget;
                 self.small_entries_left = inner.small_entries_left;
             } else {
-                // The first field allocates capacity for a few. A vector that grows holds its old
-                // and its doubled allocation for a moment.
+                // The first field is charged more, because it allocates capacity for several. A
+                // vector that grows holds its old and its doubled allocation for a moment.
                 let fields = if unknown.is_empty() { 5 } else { 3 };
                 self.charge(fields, size_of::<(u32, Bytes)>())?;
                 unknown.push(tag, inner.frame);

@@ -22,10 +22,11 @@ fn truncate_to_protocol(text: &str) -> &str {
     &text[..end]
 }
 
-/// Payloads of at least this many bytes are handed over; smaller ones are cheaper to copy.
+/// Payloads of at least this many bytes are shared; smaller ones are cheaper to copy.
 const SHARE_BYTES_MIN: usize = 1024;
 
-/// `BytesMut` also grows in steps of this size after a split, which it does not for a smaller one.
+/// The initial capacity of a frame's buffer. After a split, `BytesMut` grows by this much again,
+/// which it does not do for a smaller capacity.
 const FRAME_BYTES_USUAL: usize = 1024;
 
 /// Collects one message: small values are copied into buffers of its own, large [`Bytes`] (record
@@ -41,17 +42,18 @@ pub struct Writer {
     deferred: Option<Box<Deferred>>,
 }
 
-/// The bytes that the message counts, but that its sender adds while it writes.
+/// Bytes that the message's lengths include, but that the sender inserts later, while it writes the
+/// message to the connection.
 #[derive(Debug, Clone)]
 struct Deferred {
-    /// How many follow each of the remaining fields of bytes.
+    /// The number of deferred bytes for each bytes field that is still to be written.
     lengths: std::vec::IntoIter<usize>,
-    /// For each field so far that has some, the number of pieces before them.
+    /// For each written field with deferred bytes, the number of pieces before those bytes.
     positions: Vec<usize>,
 }
 
 impl Writer {
-    /// A writer of plain bytes.
+    /// Creates a writer without a length prefix.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -110,7 +112,7 @@ impl Writer {
         self.current.put_slice(bytes);
     }
 
-    /// Takes bytes over: without a copy, unless they are few.
+    /// Appends bytes without a copy, unless they are so few that copying is cheaper.
     pub fn put_shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARE_BYTES_MIN {
             self.put(bytes);
@@ -158,8 +160,8 @@ impl Writer {
         }
     }
 
-    /// A text, or null. Texts end at 32,767 bytes (at a character's edge), the most that the
-    /// protocol can carry.
+    /// Writes a string, or null. It is truncated at a character boundary to 32,767 bytes, the most
+    /// that the protocol can carry.
     pub fn put_string(&mut self, text: Option<&str>, flexible: bool) {
         let text = text.map(truncate_to_protocol);
         match (text, flexible) {
@@ -188,8 +190,8 @@ impl Writer {
         }
     }
 
-    /// The tagged fields at the end of a structure: `known` in ascending order of tag, and the
-    /// unknown ones that came with it, merged as KIP-482 asks.
+    /// Writes the tagged fields at the end of a structure, sorted by tag (KIP-482). `known` must be
+    /// sorted already.
     pub fn put_tagged_fields(&mut self, known: Vec<(u32, Self)>, unknown: &TaggedFields) {
         let unknown = unknown.as_slice();
         self.put_unsigned_varint((known.len() + unknown.len()) as u32);

@@ -71,7 +71,7 @@ impl BatchBuilder {
         self.set_flag(BatchHeader::CONTROL_BIT, control);
     }
 
-    /// Sets what a leader would stamp, for whoever writes to a log without one.
+    /// Sets the base offset and leader epoch, for a batch that no leader will stamp.
     pub fn set_position(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
         self.base_offset = base_offset;
         self.leader_epoch = leader_epoch;
@@ -104,7 +104,7 @@ impl BatchBuilder {
         offset_delta
     }
 
-    /// Appends a record at an offset of its own, as compaction leaves gaps. Offsets ascend.
+    /// Appends a record at the given offset delta, which may leave a gap, as compaction does.
     ///
     /// # Panics
     /// When the offset does not ascend, and as [`Self::append`].

@@ -1,6 +1,7 @@
 //! The CRC-32C of a batch, by the library that is faster at its size.
 
-/// `crc-fast` takes a fifth longer at 1 KiB, and two fifths less from 8 KiB on.
+/// The size from which `crc-fast` is used. It takes a fifth longer than `crc32c` at 1 KiB, and two
+/// fifths less from 8 KiB on.
 const LARGE_BYTES: usize = 2048;
 
 pub(super) fn of(covered: &[u8]) -> u32 {

@@ -3,8 +3,8 @@
 //! A producer may send gzip members, snappy (raw or in Xerial's framing), LZ4 frames or Zstandard
 //! frames. Purlin writes what Kafka's Java client writes, so that every client can read it.
 //!
-//! Invariant: decompression goes in small steps and stops at the caller's limit, whatever size the
-//! input declares.
+//! Invariant: decompression stops at the caller's limit, whatever size the input declares. It goes
+//! in small steps, except that a snappy block is unpacked as a whole.
 
 use super::{BatchError, Compression, lz4};
 use parking_lot::{Mutex, MutexGuard};
@@ -19,15 +19,15 @@ const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
 /// Unpacked bytes of one block in Xerial's framing, as Java clients write them.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// No snappy element gives more than 64 bytes for 3: a claim beyond this ratio is a lie, and is
-/// refused before memory is taken for it.
+/// No snappy element gives more than 64 bytes for 3. A block that declares a higher ratio is
+/// corrupt, and is refused before memory is allocated for it.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// Output from which a decoder needs [`LARGE_WINDOW`].
+/// A decoder must hold [`LARGE_WINDOW`] beyond this size of a snappy block or of Zstandard output.
 const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-/// A few kB of Zstandard can fill a window of 128 MiB, and raw snappy is unpacked as one block. So
-/// one decoder at a time may do either.
+/// Lets only one decoder at a time use much memory. A few kB of Zstandard can fill a window of 128
+/// MiB, and raw snappy is unpacked as one block.
 static LARGE_WINDOW: Mutex<()> = Mutex::new(());
 
 const CORRUPT: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
@@ -117,7 +117,7 @@ enum Codec<'a> {
 #[error("decompressed records are larger than the limit")]
 struct OverLimit;
 
-/// The error of a batch for an error of an [`Unpacker`].
+/// Converts an error of an [`Unpacker`] into a batch error.
 pub(super) fn unpack_error(error: &io::Error, bytes_max: usize) -> BatchError {
     if error.get_ref().is_some_and(|inner| inner.is::<OverLimit>()) {
         BatchError::TooLarge(bytes_max)
@@ -172,7 +172,8 @@ impl Compression {
     }
 }
 
-/// A frame of a single segment has no window descriptor: its window is its content.
+/// The window size that a frame declares. A frame of a single segment has no window descriptor: its
+/// window is its content.
 fn zstd_window(frame: &[u8]) -> u64 {
     const SINGLE_SEGMENT: u8 = 1 << 5;
     match *frame {
@@ -250,7 +251,8 @@ struct Snappy<'a> {
 
 impl<'a> Snappy<'a> {
     fn new(packed: &'a [u8]) -> Self {
-        // A raw block of this start would have to begin with a copy from before its first byte.
+        // The magic is unambiguous: as a raw block, it would begin with a copy from before its
+        // first byte.
         let framed = packed.len() >= XERIAL_HEADER_BYTES && packed.starts_with(&XERIAL_MAGIC);
         let rest = if framed { &packed[XERIAL_HEADER_BYTES..] } else { packed };
         Self { rest, framed, block: Vec::new(), at: 0 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 /// One header of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Header {
-    /// The key. UTF-8 by the rules, but no broker checks it; may come more than once in a record.
+    /// The key, which should be UTF-8 but is not checked. A record may have the same key several
+    /// times.
     pub key: Bytes,
     /// The value, which may be null.
     pub value: Option<Bytes>,

@@ -338,8 +338,8 @@ impl BatchHeader {
     }
 
     /// Removes the producer id from a non-transactional batch that is copied to another cluster.
-    /// The first batch of an epoch above 0 keeps the id's low bits as its base sequence. By this
-    /// trace, a redrive recognises its own batches.
+    /// The first batch of a producer epoch above 0 keeps the id's low bits as its base sequence. A
+    /// redrive of dead letters recognises its own batches by this *trace*.
     pub fn disown(&mut self) {
         let is_raised = self.producer_epoch.0 > 0;
         if is_raised && self.has_producer() && self.base_sequence.0 == 0 {
@@ -350,7 +350,7 @@ impl BatchHeader {
         self.producer_id = ProducerId::NONE;
     }
 
-    /// Whether it has records of this producer epoch, or [their trace](Self::disown).
+    /// Whether the batch has records of this producer epoch, or [their trace](Self::disown).
     pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
         let is_copy = !self.has_producer() && self.base_sequence == Self::trace(id);
         self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)
@@ -411,7 +411,7 @@ impl BatchHeader {
     }
 }
 
-/// The `N` bytes at `at`. In range for every field of the table above.
+/// The `N` bytes at `at`, which must be a field of the table in the module's header.
 #[inline]
 fn field<const N: usize>(header: &[u8; BatchHeader::SIZE], at: usize) -> [u8; N] {
     let mut out = [0u8; N];

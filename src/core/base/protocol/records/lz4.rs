@@ -1,8 +1,8 @@
 //! Opens LZ4 frames. The decoder clears a buffer of the frame's declared block size, and Go clients
 //! declare 4 MiB for every batch. So a frame of one block is first tried with smaller sizes.
 //!
-//! The decoder reads more than Java's clients do, so [`check_arriving`] keeps the rest out of the
-//! log.
+//! The decoder accepts frames that Java's clients cannot read, so [`check_arriving`] keeps those
+//! out of the log.
 
 use super::BatchError;
 use lz4_flex::frame::FrameDecoder;
@@ -24,10 +24,11 @@ const INDEPENDENT_BLOCKS: u8 = 0b10_0000;
 /// The flag in the length of a block that is stored as it is.
 const UNCOMPRESSED: u32 = 1 << 31;
 const BLOCK_4_MIB: u8 = 0x70;
-/// For blocks of up to so many compressed bytes, the first size to try: 64 KiB, 256 KiB and 1 MiB.
+/// The block sizes to try (64 KiB, 256 KiB and 1 MiB), each with the largest compressed length for
+/// which it is tried.
 const GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 0x60)];
 
-/// The literals with which a block that has a match must end.
+/// A block that has a match must end with at least this many literals.
 const LAST_LITERALS_MIN: usize = 5;
 /// The space that the reference decoder needs in its buffer where a match begins.
 const MATCH_MARGIN_MIN: usize = 12;
@@ -82,7 +83,7 @@ fn has_late_match(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
     }
 }
 
-/// A length that begins in half a token, and goes on in `rest` if that half is full.
+/// Reads a length that begins in four bits of a token, and continues in `rest` if they are all set.
 fn sequence_length(half: u8, rest: &mut &[u8]) -> Option<usize> {
     let mut length = usize::from(half);
     let mut goes_on = half == 0xf;
@@ -111,13 +112,15 @@ fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     cut_short(frame, header_bytes, checksum_bytes)
 }
 
-/// The legacy format needs no end mark, but may end in a part of one.
+/// A legacy frame without the partial end mark that follows its blocks, if there is one. That
+/// format needs no end mark.
 fn legacy_without_rest(frame: &[u8]) -> Option<&[u8]> {
     frame.strip_prefix(&LEGACY_MAGIC)?;
     cut_short(frame, LEGACY_MAGIC.len(), 0).filter(|blocks| blocks.len() < frame.len())
 }
 
-/// Follows the blocks from `at` on. A block that is cut off is left for the decoder to refuse.
+/// Follows the blocks from `at` on, and returns the frame up to the last one if no end mark
+/// follows. A block that is cut off is left for the decoder to refuse.
 fn cut_short(frame: &[u8], mut at: usize, checksum_bytes: usize) -> Option<&[u8]> {
     loop {
         match frame.get(at..)?.first_chunk().map(|length| u32::from_le_bytes(*length)) {

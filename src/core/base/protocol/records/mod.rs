@@ -1,13 +1,13 @@
-//! Record batches, format version 2 (KIP-98), as they travel and as they lie in segment files.
+//! Record batches, format version 2 (KIP-98), on the wire and in segment files.
 //!
-//! A broker needs [`BatchHeader`], [`BatchIter`] and [`scan_records`], none of which allocates by
-//! what a batch says; a client packs with [`BatchBuilder`] and unpacks with [`decode_records`].
+//! A broker needs [`BatchHeader`], [`BatchIter`] and [`scan_records`], which keep no records in
+//! memory. A client packs with [`BatchBuilder`] and unpacks with [`decode_records`].
 //!
 //! Invariants:
 //! - Nothing here trusts a count, a length or a codec's claim: unpacking ends at a limit that the
 //!   caller gives, and records that do not fill their lengths exactly are refused.
-//! - A checksum is only checked by [`BatchHeader::parse_checked`]; the others read batches whose
-//!   checksum was checked before.
+//! - A checksum is only checked by [`BatchHeader::parse_checked`]; the other functions leave that
+//!   to their caller.
 
 mod batches;
 mod builder;

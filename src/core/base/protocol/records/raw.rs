@@ -6,7 +6,7 @@ use super::varint::{ENDS_EARLY, long_bytes, read_int, read_length, read_long, wr
 use super::{BatchError, BatchHeader, Compression};
 use std::borrow::Cow;
 
-/// One record in its own bytes.
+/// One encoded record, with the fields that compaction needs.
 #[derive(Debug, Clone, Copy)]
 pub struct RawRecord<'a> {
     /// All of the record, its length in front.
@@ -110,8 +110,8 @@ pub fn unpack_records(
     })
 }
 
-/// A batch of these unpacked records, packed as the header's attributes say. Length and checksum of
-/// the header are worked out; all else is taken as it is.
+/// Builds a batch of these records, compressed as the header's attributes say. The length and the
+/// checksum are computed, and the other fields are copied from `header`.
 ///
 /// # Errors
 /// [`BatchError::Codec`], and [`BatchError::Malformed`] for 2 GiB and more.

@@ -45,11 +45,10 @@ impl RecordMeta {
 }
 
 /// Walks over the records of one whole batch, front to back. Compressed records are unpacked piece
-/// by piece into a small buffer, never as a whole; at more than `bytes_max` unpacked bytes the
-/// scan gives up. Every length is checked; the checksum, the offsets and the times are the
-/// caller's to check.
+/// by piece (snappy a block at a time), and the scan fails at more than `bytes_max` unpacked bytes.
+/// Every length is checked; the checksum, the offsets and the times are the caller's to check.
 ///
-/// A batch without records (compaction keeps such) gives none, whatever follows its header.
+/// If the record count is 0, as compaction may leave it, the bytes after the header are ignored.
 ///
 /// # Errors
 /// Those of [`BatchHeader::parse`], [`BatchError::Codec`], [`BatchError::TooLarge`] and
@@ -121,7 +120,8 @@ fn scan(
         let value_bytes = skip_field(source, end)?;
         let header_count = read_length(source)?.ok_or(NEGATIVE_HEADERS)?;
         let mut due = Due::AtOnce;
-        // Each header takes two bytes at least, so a false count ends at the record's end.
+        // Each header takes two bytes at least, so a count that is too large fails at the record's
+        // end.
         for _ in 0..header_count {
             if is_delay_name(source, end)? {
                 due = read_due(source, end)?;
@@ -152,7 +152,8 @@ pub(super) const NEGATIVE_HEADERS: BatchError =
     BatchError::Malformed("the header count is negative");
 pub(super) const NULL_HEADER: BatchError = BatchError::Malformed("a header has no key");
 
-/// The longest delivery time in a header. None is longer, even with the name of its time zone.
+/// The longest value of a delivery time header. No valid time is longer, even with the name of its
+/// time zone.
 const TIME_BYTES_MAX: usize = 128;
 
 /// Reads the length of a field, which must end within its record.
@@ -220,7 +221,7 @@ impl Source for SliceSource<'_> {
     }
 
     fn position(&self) -> usize {
-        // The position counts from the far end, which is enough because callers only subtract
+        // The position counts from the far end, which is enough because callers only compare
         // positions.
         usize::MAX / 2 - self.rest.len()
     }
@@ -240,7 +241,7 @@ struct StreamSource<'a> {
     buffer: Box<[u8]>,
     at: usize,
     filled: usize,
-    /// Bytes that were in the buffer before this one.
+    /// The unpacked bytes that came before the buffer's current content.
     before: usize,
     bytes_max: usize,
     has_overlong_number: bool,
@@ -260,7 +261,7 @@ impl<'a> StreamSource<'a> {
         }
     }
 
-    /// Fills the buffer, which is used up. False at the end.
+    /// Refills the used-up buffer. Returns `false` at the end of the records.
     #[cold]
     fn fill(&mut self) -> Result<bool, BatchError> {
         self.before += self.filled;

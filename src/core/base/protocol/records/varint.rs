@@ -13,7 +13,7 @@ pub(super) trait ByteSource {
 /// The longest encoding of a 32-bit number that Java's clients read.
 const INT_BYTES_MAX: u32 = 5;
 
-/// What every source says at its end.
+/// The error for a read beyond the end of a source.
 pub(super) const ENDS_EARLY: BatchError = BatchError::Malformed("records end too early");
 
 impl ByteSource for &[u8] {

@@ -228,8 +228,8 @@ pub fn no_committed_record_lost_globally<'a, R: PartialEq + Debug + 'a>(
     Ok(())
 }
 
-/// [`Invariant::MinIsrRecoveryQuorum`]. Only where no election was unclean, no stop was lossy, and
-/// the partition began with enough replicas.
+/// [`Invariant::MinIsrRecoveryQuorum`]. It applies only if no election was unclean, no stop was
+/// lossy, and the partition began with enough replicas.
 ///
 /// # Errors
 /// The violation.
@@ -254,7 +254,8 @@ pub fn valid_controller_state(
     } else if elr.iter().any(|id| isr.contains(id)) {
         "ISR and ELR overlap"
     } else if isr.len() >= insync_min && 2 * isr.len() > replicas.len() && !elr.is_empty() {
-        // An ISR without a majority retains the replicas that have stopped by plan.
+        // An ISR without a majority is exempt, because the ELR then keeps the replicas whose stop
+        // was planned.
         "the ELR is kept although the ISR is large enough"
     } else if leader.is_some_and(|leader| !isr.contains(&leader)) {
         "the leader is not in the ISR"

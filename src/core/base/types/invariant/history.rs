@@ -4,7 +4,7 @@ use super::{Check, Invariant, check};
 use crate::types::{LeaderEpoch, NodeId, ProducerId};
 use std::collections::BTreeMap;
 
-/// Who led in which epoch, as seen so far: [`Invariant::OneLeaderPerEpoch`].
+/// Records the leader of each epoch, to check [`Invariant::OneLeaderPerEpoch`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct EpochLeaders(BTreeMap<LeaderEpoch, NodeId>);
 
@@ -21,7 +21,7 @@ impl EpochLeaders {
     }
 }
 
-/// The batches of idempotent producers as they stand in one log, in the log's order:
+/// Follows the batches of idempotent producers in the order of one log, to check
 /// [`Invariant::IdempotentAppend`] and [`Invariant::ProducerOrder`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct ProducerLog(BTreeMap<ProducerId, i64>);
@@ -31,7 +31,7 @@ impl ProducerLog {
     /// and never wraps.
     ///
     /// # Errors
-    /// The violation, when the batch is there already, or a later one stands before it.
+    /// The violation, when the batch is there already, or a later one precedes it.
     pub fn note(&mut self, producer: ProducerId, number: i64) -> Check {
         let before = self.0.insert(producer, number);
         check(Invariant::IdempotentAppend, before != Some(number), || {
