@@ -1,4 +1,4 @@
-//! Tells a user whose password has changed from one who was deleted and created again.
+//! Distinguishes a user whose password has changed from one who was deleted and created again.
 //!
 //! A session survives a new password, but not a deletion. A node may apply a deletion and a
 //! creation at once, so the credentials alone cannot tell the two apart.
@@ -6,7 +6,8 @@
 use rpds::RedBlackTreeMapSync as Map;
 use std::hash::{Hash, Hasher};
 
-/// What one process has seen of its users. It is not replicated, so all values compare as equal.
+/// The creations and deletions of users that one process has seen. This is not replicated, so all
+/// values compare as equal.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Accounts {
     deletions: u64,
@@ -25,6 +26,7 @@ impl Accounts {
         self.deletions += u64::from(self.created_after.remove_mut(user));
     }
 
+    /// Whether the user existed in `earlier`, and has not been deleted since.
     pub(super) fn has_kept(&self, user: &str, earlier: &Self) -> bool {
         let both = self.created_after.get(user).zip(earlier.created_after.get(user));
         both.is_some_and(|(now, then)| now == then)

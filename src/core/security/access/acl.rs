@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Every name, as a literal pattern; every address, as a host.
+/// The wildcard. As a literal pattern it matches every name, and as a host every address.
 pub const WILDCARD: &str = "*";
 /// The name of the only cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -150,7 +150,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Reads resource type, pattern type and name, and principal, host, operation and permission.
+    /// Builds an ACL from the fields and wire numbers of a Kafka request.
     pub fn from_wire(
         (resource_type, pattern_type, name): (i8, i8, &str),
         (principal, host, operation, permission): (&str, &str, i8, i8),
@@ -215,7 +215,7 @@ impl Acl {
         }
     }
 
-    /// The group of users that it is for, if it is for one.
+    /// The name of the user group, if the principal is `Group:NAME`.
     pub fn group(&self) -> Option<&str> {
         self.principal.strip_prefix(super::GROUP_PREFIX)
     }
@@ -228,7 +228,8 @@ impl Acl {
         }
     }
 
-    /// Whether it decides this operation. An Allow implies the matching Describe; a Deny does not.
+    /// Whether the ACL applies to this operation. An Allow implies the matching Describe; a Deny
+    /// does not.
     pub(super) fn covers(&self, operation: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let implies = matches!(

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Audit lines per second for denials, and as many for failed logins.
 const AUDIT_LINES_PER_SECOND_MAX: u32 = 100;
-/// Characters of one field of an audit line.
+/// The most characters in one field of an audit line.
 const AUDIT_TEXT_CHARS_MAX: usize = 4096;
 
 const TARGET: &str = "purlin::audit";
@@ -20,7 +20,7 @@ const TARGET: &str = "purlin::audit";
 static LOGINS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
 static DENIALS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
 
-/// The lines of one kind in the current second.
+/// Counts the lines of one kind in the current second.
 struct LineLimiter {
     since: Option<Instant>,
     written: u32,
@@ -47,7 +47,7 @@ impl LineLimiter {
     }
 }
 
-/// Text for a string field, which the log formats quote and escape.
+/// Truncates the text of a field. The log formats quote and escape it.
 fn excerpt(text: &str) -> &str {
     text.char_indices().nth(AUDIT_TEXT_CHARS_MAX).map_or(text, |(end, _)| &text[..end])
 }
@@ -93,12 +93,12 @@ pub(super) fn denied(
     }
 }
 
-/// An administrative change that succeeded.
+/// Logs an administrative change that succeeded.
 pub fn changed(session: &Session, request: &str, subject: impl Display) {
     attempted(session, None, request, &subject.to_string(), "ok");
 }
 
-/// An administrative change that was authorised, with its outcome.
+/// Logs an administrative change that was authorised, with its outcome.
 pub fn attempted(
     session: &Session,
     client_id: Option<&str>,

@@ -12,9 +12,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// Groups that are taken from one token. A token with more counts as one that omits some.
+/// The most groups that are taken from one token. If it has more, its groups count as incomplete.
 const TOKEN_GROUPS_MAX: usize = 1024;
-/// Bytes of their names together. They must fit into the frame that opens a stream in a tunnel.
+/// The most bytes in the names of one token's groups. They must fit into the frame that opens a
+/// stream in a tunnel.
 const TOKEN_GROUP_BYTES_MAX: usize = 40 * 1024;
 
 /// The start of a group's principal.
@@ -58,7 +59,8 @@ impl Membership {
         check_member_name(&self.user).and_then(|()| check_group_name(&self.group))
     }
 
-    /// A text that names it. No name has a line end, so [`Self::from_key`] can split it again.
+    /// The user and the group, joined by a line feed. No name contains one, so [`Self::from_key`]
+    /// can split it again.
     pub fn key(&self) -> String {
         format!("{}\n{}", self.user, self.group)
     }
@@ -81,7 +83,7 @@ impl fmt::Display for Membership {
 pub struct MembershipList {
     /// Whether that node applies the ACLs of groups.
     pub is_enforced: bool,
-    /// Sorted.
+    /// The memberships, sorted by user and then by group.
     pub memberships: Vec<Membership>,
 }
 
@@ -153,7 +155,8 @@ pub struct TokenGroups {
 }
 
 impl TokenGroups {
-    /// `is_incomplete` says that the user may be in further groups. Exceeding a limit does so too.
+    /// `is_incomplete` says that the user may be in further groups. It is also set if the list
+    /// exceeds a limit.
     pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, mut is_incomplete: bool) -> Self {
         // Names that no ACL could match are dropped.
         let can_match = |name: &&str| {

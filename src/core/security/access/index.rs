@@ -17,7 +17,7 @@ const EVERYONE: &str = "User:*";
 pub(super) struct Pattern(Map<Arc<str>, Map<Arc<Acl>, Hosts>>);
 
 impl Pattern {
-    /// The ACLs that decide this operation for this sender.
+    /// The ACLs that match this operation and this session's principal, groups and address.
     pub(super) fn deciding<'a>(
         &'a self,
         enforced: Enforced<'_>,
@@ -28,7 +28,7 @@ impl Pattern {
         let groups = enforced.applies_groups.then(|| self.of_groups());
         let of_groups = groups.into_iter().flatten().flat_map(move |(group, acls)| {
             let is_member = enforced.is_member(session, group);
-            // A group that the token omits must not take its Deny with it.
+            // If the token omits groups, the caller may be in this one, so its Deny ACLs apply.
             let may_be_member = is_member || session.groups.is_incomplete();
             let acls = may_be_member.then_some(acls).into_iter().flatten();
             acls.filter(move |(acl, _)| is_member || acl.permission == Permission::Deny)
@@ -96,7 +96,7 @@ impl Acls {
         self.revision
     }
 
-    /// In the order of [`Acl`].
+    /// Iterates over the ACLs in the order of [`Acl`].
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
         let patterns = self.patterns.values().flat_map(Map::values);
         patterns.flat_map(|pattern| pattern.0.values()).flat_map(Map::keys)

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
-/// Milliseconds of its quota that a new client may use at once.
+/// The burst that a new client is allowed, in milliseconds' worth of its quota.
 const QUOTA_BURST_MS: u64 = 1000;
 /// Milliseconds of an unused byte or request quota that a client saves beyond that. Together they
 /// are the ten seconds that Kafka lets an idle client use at once.
@@ -22,13 +22,13 @@ const THROTTLE_MS_MAX: u64 = 300_000;
 /// The longest delay for the request quota. It is short, so that one slow request does not expire
 /// group sessions.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1000;
-/// Quota owners that a node meters separately.
+/// The most quota owners that a node meters separately.
 pub(crate) const METERS_MAX: usize = 65_536;
 
 /// The usage of all quota owners on one node.
 #[derive(Debug, Default)]
 pub struct Meters {
-    /// Owners are stored as hashes, because clients choose their ids and the length of them.
+    /// Owners are stored as hashes, because clients can choose ids of any length.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
 }

@@ -8,7 +8,8 @@ use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The values of `authorizer.class.name`. All but the empty one mean the same.
+/// The values of `authorizer.class.name`. The empty one turns authorisation off, and the others all
+/// turn it on.
 pub const AUTHORIZERS: &[&str] = &[
     "",
     "standard",
@@ -33,7 +34,7 @@ pub struct Enforced<'a> {
 }
 
 impl Enforced<'_> {
-    /// Changes whenever a decision about the same session may change.
+    /// A hash that changes whenever a decision about the same session may change.
     pub fn revision(self) -> u64 {
         let acls = self.rules.acls().revision();
         match self.applies_groups {

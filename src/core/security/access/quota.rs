@@ -206,6 +206,7 @@ pub struct Quota {
 pub struct Limit {
     pub kind: QuotaKind,
     pub rate: f64,
-    /// Clients with the same owner share a budget. It has no default part.
+    /// The entity that is metered, with the client's own names in place of defaults. Clients with
+    /// the same owner share a budget.
     pub(super) owner: Entity,
 }

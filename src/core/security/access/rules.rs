@@ -66,7 +66,8 @@ impl fmt::Display for Change {
     }
 }
 
-/// All maps are persistent, so a clone costs a few reference counts.
+/// The ACLs, users, memberships and quotas of a cluster. All maps are persistent, so a clone costs
+/// a few reference counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Rules {
     acls: Acls,
@@ -104,7 +105,8 @@ impl Rules {
         }
     }
 
-    /// Calls `each` with every item that differs, as the changes that set it in `self` and `after`.
+    /// Calls `each` for every item that differs, with the change that sets it as in `self` and the
+    /// one that sets it as in `after`. `None` means that the item is absent there.
     pub fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
         let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
         diff(old, new, &mut each, |acl, ()| Change::AddAcl(Acl::clone(acl)));
@@ -138,7 +140,7 @@ impl Rules {
         self.credentials.get(&(user.to_owned(), mechanism))
     }
 
-    /// Sorted by user.
+    /// All credentials, sorted by user.
     pub fn credentials(
         &self,
     ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
@@ -174,7 +176,7 @@ impl Rules {
         self.accounts.has_kept_all(&earlier.accounts)
     }
 
-    /// Changes with the user's credentials, and does not reveal them.
+    /// A digest that changes with the user's credentials, and does not reveal them.
     pub fn password_digest(&self, user: &str) -> Vec<u8> {
         let mut context = digest::Context::new(&digest::SHA256);
         for credential in

@@ -10,7 +10,7 @@ use std::fmt;
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
 
-/// Bytes of a SCRAM salt.
+/// The longest SCRAM salt that a client may send.
 const SALT_BYTES_MAX: usize = 256;
 
 const SALT_BYTES: usize = 24;
@@ -162,7 +162,8 @@ impl ScramCredential {
         Ok(())
     }
 
-    /// The salt and both keys, as `CREDENTIAL_TAG` carries them.
+    /// The stored key, the server key and the salt, as the tagged field `CREDENTIAL_TAG` carries
+    /// them.
     pub fn export(&self) -> Vec<u8> {
         [&self.stored_key[..], &self.server_key, &self.salt].concat()
     }

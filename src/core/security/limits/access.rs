@@ -1,4 +1,4 @@
-//! Limits of ACLs, users, quotas and the audit log.
+//! Limits of the stored names and credentials of ACLs, users and quotas.
 
 use std::ops::RangeInclusive;
 

@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-/// Bytes of an `Authorization` header.
+/// The longest `Authorization` header that is accepted.
 const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
-/// Password checks of the admin port that run at once.
+/// The most password checks that run at once on one HTTP port.
 const ADMIN_LOGINS_MAX: usize = 2;
 /// How long the result of a password check is cached.
 const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
-/// Verified passwords that are remembered.
+/// The most attempts that are remembered as verified, and as many as refused.
 const ADMIN_LOGINS_CACHED_MAX: usize = 256;
 
 const MECHANISM: &str = "basic";
@@ -76,7 +76,7 @@ pub enum BasicRefusal {
     Wrong,
     /// Too many logins from this address have failed.
     Throttled,
-    /// Too many logins are waiting.
+    /// The login timed out while it waited for other password checks.
     Busy,
 }
 
@@ -154,7 +154,8 @@ impl BasicLogins {
         let wait = Duration::from_millis(ADMIN_LOGIN_WAIT_MS_MAX);
         let permit = timeout(wait, Arc::clone(&self.checks).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
-        // Others from this address may have failed meanwhile.
+        // The throttle is checked again, because other logins from this address may have failed
+        // during the wait.
         self.admit(ip, &login.user)?;
         let rules = rules.clone();
         let AdminLogin { user, password } = login.clone();

@@ -9,7 +9,7 @@ use crate::tls::Secret;
 pub struct Rejection {
     /// The metric label.
     pub reason: &'static str,
-    /// For the client and the audit log. It never tells whether a user exists.
+    /// The text for the client and the audit log. It never tells whether a user exists.
     pub message: String,
     /// The name that the client claimed.
     pub user: Option<String>,
@@ -57,7 +57,7 @@ impl Login {
 pub enum Exchange {
     Begun(Mechanism),
     Challenged(Box<scram::Challenge>),
-    /// OAUTHBEARER fails only once the client has acknowledged the error.
+    /// The token was rejected. OAUTHBEARER fails only once the client has acknowledged the error.
     Doomed(Rejection),
 }
 
@@ -84,7 +84,7 @@ pub enum Step {
 }
 
 impl Exchange {
-    /// The name whose SCRAM proof comes next.
+    /// The user name, if the client's next message is a SCRAM proof.
     pub fn proving_user(&self) -> Option<&str> {
         match self {
             Self::Challenged(challenge) => Some(&challenge.user),
@@ -124,7 +124,8 @@ impl Exchange {
 }
 
 impl Step {
-    /// The reply is empty, because old versions of franz-go fail on any other.
+    /// The step after a PLAIN password was checked. The reply is empty, because old versions of
+    /// franz-go fail on any other.
     pub fn after_password(user: String, matches: bool) -> Self {
         if matches {
             Self::Accept(Vec::new(), Login::with_password(user))

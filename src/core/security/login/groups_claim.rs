@@ -6,14 +6,16 @@
 use crate::access::TokenGroups;
 use serde_json::Value;
 
-/// `path` is a claim's name, in which dots lead into nested objects. An empty one names no claim.
+/// Reads the groups from the claim at `path`. That is a claim's name, in which dots lead into
+/// nested objects. An empty one names no claim.
 pub(super) fn read(claims: &Value, path: &str) -> TokenGroups {
     // Other brokers take a JSONPath here.
     let path = path.strip_prefix("$.").unwrap_or(path);
     if path.is_empty() {
         return TokenGroups::default();
     }
-    // OpenID Connect's distributed claims, and Entra ID's flag for a token that travels in a URL.
+    // The token may say that its groups are listed elsewhere: by OpenID Connect's distributed
+    // claims, or by Entra ID's flag for a token that travels in a URL.
     let is_elsewhere = !claims["_claim_names"][path].is_null()
         || (path == "groups" && (claims["hasgroups"] == true || claims["hasgroups"] == "true"));
     match find(claims, path) {
@@ -28,7 +30,7 @@ pub(super) fn read(claims: &Value, path: &str) -> TokenGroups {
 }
 
 /// The value at `path`, which is null if it is absent. `None` if the path leads through something
-/// that is no object. A name may contain dots itself, as a URL does, so the longest one comes
+/// that is no object. A name may contain dots itself, as a URL does, so the longest name is tried
 /// first.
 fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     if value.is_null() {
@@ -45,8 +47,9 @@ fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     }
 }
 
-/// Some providers join names with commas, and others send a user's only group as a plain string.
-/// So the whole text is a name too, and a distinguished name of LDAP is not split.
+/// The group names in a string claim. Some providers join names with commas, and others send a
+/// user's only group as a plain string. So the whole text is a name too, and a distinguished name
+/// of LDAP is not split.
 fn names_in(text: &str) -> impl Iterator<Item = &str> {
     let is_distinguished = text.contains('=');
     let parts = text.split(',').map(str::trim).filter(move |_| !is_distinguished);

@@ -1,9 +1,9 @@
 //! Limits password guesses without locking out the other users of an address.
 //!
 //! A valid password cannot be told from a lucky guess, so once an address is over its limit, both
-//! must wait. Two rules keep clients with an outdated password from getting it there. Their
-//! refusals are delayed, so that clients that wait for one retry no faster than the limit. And
-//! names that failed recently cannot use up the last part of the address's budget.
+//! must wait. Two rules keep clients with an outdated password from pushing their address over the
+//! limit. Refusals are delayed, so a client that waits for its response retries no faster than the
+//! limit. And names that failed recently cannot use up the last part of the address's budget.
 
 use super::throttle::{INTERVAL, Throttle, origin};
 use crate::limits::login::LOGIN_FAILURES_BURST;
@@ -14,13 +14,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Further failures that an address is allowed, for names without a recent one.
+/// The extra failures that an address is allowed for user names that have not failed recently.
 pub(crate) const LOGIN_FAILURES_RESERVED: u32 = 20;
 /// How long a failed login counts against its name, at its address.
 const LOGIN_FAILURE_MEMORY_MS: u64 = 60_000;
-/// How long a successful login exempts the name's next one, from the same address.
+/// How long after a successful login the same user and address may try again without throttling.
 const LOGIN_SUCCESS_MEMORY_MS: u64 = 3_600_000;
-/// Pairs of address and name whose last login is remembered.
+/// The most pairs of address and user name whose last login is remembered.
 const LOGIN_NAMES_MAX: usize = 65_536;
 
 const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
@@ -29,7 +29,7 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 #[derive(Debug)]
 pub struct Guesses {
     addresses: Throttle,
-    /// Refusals of one address that can be delayed at a time.
+    /// The most refusals of one address that are delayed at a time.
     delayed_max: u32,
     hasher: RandomState,
     names: Mutex<Names>,

@@ -42,7 +42,7 @@ impl Location {
         url.scheme_str() == Some("http") && !is_local
     }
 
-    /// The document. `ca` replaces the system's trusted CAs.
+    /// Fetches the document. `ca` replaces the system's trusted CAs.
     pub(super) fn get(&self, ca: Option<&Path>) -> Result<Zeroizing<Vec<u8>>, String> {
         match self {
             Self::File(path) => tls::read_file(path).map_err(|error| error.to_string()),
@@ -86,7 +86,7 @@ fn agent(url: &Uri, ca: Option<&Path>) -> Result<ureq::Agent, String> {
     let config = ureq::Agent::config_builder()
         .tls_config(tls.build())
         .timeout_global(Some(Duration::from_millis(OAUTH_REQUEST_MS_MAX)))
-        // A redirect could lead to another host, or away from TLS.
+        // Redirects are not followed, because one could lead to another host, or away from TLS.
         .max_redirects(0)
         .http_status_as_error(false);
     Ok(config.build().into())

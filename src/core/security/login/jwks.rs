@@ -37,7 +37,7 @@ pub struct TokenSettings {
 pub struct TokenValidator {
     settings: TokenSettings,
     keys: RwLock<Arc<[Key]>>,
-    /// When the last fetch began. It is locked during a fetch, so that logins share one.
+    /// When the last fetch ended. It is locked during a fetch, so that logins share one.
     fetched: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
@@ -123,8 +123,9 @@ struct Token<'a> {
     signature: Vec<u8>,
 }
 
-/// A field that Java reads and Rust cannot, such as a display name that was cut inside a surrogate
-/// pair, becomes `false`. It is then malformed only to a check that reads it.
+/// Decodes a token's header or claims. A field that Java reads and Rust cannot, such as a display
+/// name that was cut inside a surrogate pair, becomes `false`. It is then malformed only to a check
+/// that reads it.
 fn decode_object(text: &str) -> Option<Value> {
     let json = decode_base64(text)?;
     let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;
@@ -140,7 +141,7 @@ impl<'a> Token<'a> {
         Some(Self { header: decode_object(header)?, signed, claims, signature })
     }
 
-    /// Whether the token has this key's id, or none.
+    /// Whether the token names this key, or names no key at all.
     fn names(&self, key: &Key) -> bool {
         let id = &self.header["kid"];
         id.is_null() || key.id.as_deref().is_some_and(|own| id == own)

@@ -132,7 +132,7 @@ impl<'a> ClientFirst<'a> {
     }
 }
 
-/// A server that waits for the client's proof.
+/// The server's state while it waits for the client's proof.
 #[derive(Debug)]
 pub struct Challenge {
     mechanism: ScramMechanism,
@@ -200,7 +200,7 @@ impl Client {
         (format!("n,,{bare}").into_bytes(), Self { mechanism, password, nonce, bare })
     }
 
-    /// The final message, and the server's that must follow it.
+    /// Returns the client's final message, and the final message that the server must send.
     pub(super) fn prove(&self, challenge: &[u8]) -> Result<(Vec<u8>, Secret), String> {
         let parse = || {
             let text = std::str::from_utf8(challenge).ok()?;

@@ -21,7 +21,7 @@ enum Material {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// The key of a curve, which allows one algorithm.
+    /// An elliptic-curve key. Its curve decides the algorithm.
     Point {
         curve: &'static Curve,
         bytes: Vec<u8>,
@@ -111,8 +111,8 @@ fn number(entry: &Value, field: &str) -> Option<Vec<u8>> {
 }
 
 impl Key {
-    /// `None` for a key that is malformed or not for signatures, and for a symmetric one, with
-    /// which anyone could sign.
+    /// Reads one entry of a JWKS document. Returns `None` for a key that is malformed or not for
+    /// signatures, and for a symmetric one, with which anyone could sign.
     pub(super) fn parse(entry: &Value) -> Option<Self> {
         if !may_verify(entry) {
             return None;

@@ -82,7 +82,8 @@ impl Acceptor {
             .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
     }
 
-    /// Adopts changed files. Files that cannot be used leave the configuration as it is. Blocks.
+    /// Adopts changed files. Files that cannot be used leave the configuration as it is. This
+    /// blocks on the disk.
     pub fn refresh(&self) {
         let digest = self.loaded.lock().digest.clone();
         let changed = self.files.read().and_then(|content| {
@@ -165,7 +166,8 @@ impl ServerFiles {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
         config.ignore_client_order = true;
-        // A resumed session would skip the check of the client's certificate.
+        // Resumption is off, because a resumed session would skip the check of the client's
+        // certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Loaded { config: Arc::new(config), leaf, digest: content.digest(), failure: None })

@@ -93,7 +93,7 @@ pub fn key_pair(
     let key = super::provider().key_provider.load_private_key(key).map_err(|error| {
         invalid(&format!("{error}; keys must be RSA of at least 2048 bits, ECDSA or Ed25519"))
     })?;
-    // rustls makes this comparison only for X.509 version 3.
+    // The keys are compared here, because rustls does that only for X.509 version 3.
     if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
         return Err(invalid(
             "the private key does not match the first certificate; the chain must begin with the \

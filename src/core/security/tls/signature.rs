@@ -49,7 +49,8 @@ pub(super) fn is_signed_by(
 #[error("unsupported signature algorithm")]
 pub(super) struct Unsupported;
 
-/// Tells an unsupported signature from an untrusted one, for which rustls sends the same alert.
+/// Replaces the error with `Unsupported` if a signature algorithm caused it. rustls sends the same
+/// alert for that as for an untrusted certificate.
 pub(super) fn explain(
     error: rustls::Error,
     leaf: &CertificateDer<'_>,

@@ -131,14 +131,15 @@ impl Stream {
     }
 }
 
-/// Closing with unread bytes resets the connection, which can discard the alert that was just sent.
+/// Shuts down writing, and discards input for a moment. Closing with unread bytes resets the
+/// connection, which can discard the alert that was just sent.
 async fn linger(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
     let _ = socket.shutdown().await;
     let mut rest = socket.take(64 * 1024);
     let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
 }
 
-/// rustls returns one record at a time; this takes all that have arrived.
+/// Reads all TLS records that have arrived and fit into the buffer. rustls returns one at a time.
 fn read_records(
     session: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
@@ -149,7 +150,8 @@ fn read_records(
         let before = buffer.filled().len();
         match Pin::new(&mut *session).poll_read(context, buffer) {
             Poll::Ready(Ok(())) if buffer.filled().len() > before && buffer.remaining() > 0 => {}
-            // The next call meets the error or the end again.
+            // The bytes read so far are returned first. The next call gets the error or the end
+            // again.
             _ if before > start => return Poll::Ready(Ok(())),
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Ok(()));

@@ -1,4 +1,4 @@
-//! From a client certificate to a user name, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
+//! Maps a client certificate to a user name, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
 use regex_lite::Regex;
 use rustls::pki_types::CertificateDer;
@@ -174,7 +174,8 @@ fn field(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-/// As in Kafka, a reference to a group that does not exist is literal text.
+/// Parses a rule's replacement. As in Kafka, a reference to a group that does not exist is literal
+/// text.
 fn pieces(replacement: &str, pattern: &Regex) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut characters = replacement.chars().peekable();

@@ -1,8 +1,9 @@
 //! A trust store with the rules of OpenSSL and Java, which accept more than the Web PKI does.
 //!
 //! webpki verifies every ordinary certificate. This module adds the ones that it refuses by design:
-//! a certificate that is itself in the store, X.509 version 1, and a CA certificate as the leaf.
-//! It does not evaluate name constraints, so a CA that has any cannot issue those.
+//! a certificate that is itself in the store, X.509 version 1, and a CA certificate as the leaf. It
+//! does not evaluate name constraints, so it refuses such certificates from a CA that has name
+//! constraints.
 
 use super::provider;
 use super::signature::is_signed_by;
@@ -54,8 +55,8 @@ impl TrustStore {
         &self.roots
     }
 
-    /// The anchors that may issue client certificates. Otherwise a client whose own certificate is
-    /// in the store could issue one for any user.
+    /// The anchors that may issue client certificates, which are only the CAs. Otherwise a client
+    /// whose own certificate is in the store could issue one for any user.
     pub(super) fn authorities(&self) -> RootCertStore {
         let issuers =
             self.certificates.iter().filter(|one| parse(one).is_ok_and(|one| is_root(&one)));
@@ -64,7 +65,8 @@ impl TrustStore {
         roots
     }
 
-    /// Whether webpki would refuse the certificate for what it is, or fail to find it in the store.
+    /// Whether this module must verify the certificate in place of webpki: it is in the store
+    /// itself, is of X.509 version 1, or is a CA.
     pub(super) fn is_outside_web_pki(&self, leaf: &CertificateDer<'_>) -> bool {
         self.lists(leaf)
             || parse(leaf).is_ok_and(|leaf| leaf.version() == X509Version::V1 || leaf.is_ca())
@@ -111,7 +113,8 @@ impl TrustStore {
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         let checked = check_name(leaf, name);
-        // webpki does not apply name constraints to a common name, and `verify` refuses them.
+        // webpki does not apply name constraints to a common name, so the chain must also pass
+        // `verify`, which refuses CAs that have any.
         if checked.is_err()
             && has_common_name(leaf, name)
             && self.verify(leaf, chain, Role::Server, now).is_ok()
@@ -158,7 +161,8 @@ pub(super) fn has_common_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) 
     })
 }
 
-/// Version 1 cannot say that it is a CA, so a self-signed one counts, as in OpenSSL.
+/// Whether a certificate in the store may issue others. Version 1 cannot say that it is a CA, so a
+/// self-signed one counts, as in OpenSSL.
 fn is_root(certificate: &X509Certificate<'_>) -> bool {
     if certificate.version() == X509Version::V1 {
         return certificate.subject().as_raw() == certificate.issuer().as_raw();
@@ -170,7 +174,8 @@ fn is_root(certificate: &X509Certificate<'_>) -> bool {
     }
 }
 
-/// `depth` counts the CAs between `issuer` and the leaf.
+/// Whether `issuer` signed `child`, and was allowed to. `depth` counts the CAs between `issuer` and
+/// the leaf.
 fn has_issued(issuer: &X509Certificate<'_>, child: &X509Certificate<'_>, depth: u32) -> bool {
     let permits = |extension: &ParsedExtension<'_>| match extension {
         ParsedExtension::BasicConstraints(constraints) => {
@@ -185,7 +190,7 @@ fn has_issued(issuer: &X509Certificate<'_>, child: &X509Certificate<'_>, depth: 
         && is_signed_by(child, issuer, provider().signature_verification_algorithms.all)
 }
 
-/// Checks the dates, the purpose, and that no critical extension goes unread.
+/// Checks the dates, the purpose, and that there is no unknown critical extension.
 fn check_use(
     certificate: &X509Certificate<'_>,
     role: Role,

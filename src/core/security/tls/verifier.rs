@@ -1,4 +1,5 @@
-//! Verifies servers by other rules than the Web PKI's. Handshake signatures are always verified.
+//! Verifies a server's certificate against a chosen kind of trust anchor. Handshake signatures are
+//! always verified.
 
 use super::trust_store::{Role, TrustStore};
 use super::{provider, signature};

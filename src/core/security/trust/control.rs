@@ -40,7 +40,7 @@ pub struct IssuedToken {
 pub struct Authorities {
     pub stage: Stage,
     pub authorities: Vec<AuthorityRow>,
-    /// Their certificates.
+    /// The certificates of the CAs, as PEM.
     pub pem: String,
     /// The members that did not confirm this stage, each with the reason.
     pub waiting_for: Vec<String>,

@@ -11,11 +11,11 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use std::sync::Arc;
 
-/// Calls between nodes.
+/// The ALPN protocol of calls between nodes.
 pub const PEER_PROTOCOL: &[u8] = b"purlin/1";
-/// A node without a certificate asks for the CAs.
+/// The ALPN protocol by which a node without a certificate asks for the CAs.
 pub const JOIN_PROTOCOL: &[u8] = b"purlin-join/1";
-/// A member sends newer CAs to another.
+/// The ALPN protocol by which a member sends newer CAs to another.
 pub const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
 
 /// A node's certificate and the CAs that it trusts, at one moment.

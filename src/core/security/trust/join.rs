@@ -17,7 +17,7 @@ const CLUSTER_SECRET_CHARS_MIN: usize = 16;
 /// PBKDF2 iterations that slow down guessing a pre-shared secret from a captured proof.
 const CLUSTER_SECRET_ITERATIONS: u32 = 100_000;
 
-/// The label of the exported value.
+/// The label under which the value for the proofs is exported from the TLS session.
 pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
 
 const JOINER: &[u8] = b"joiner";
@@ -50,7 +50,7 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// What lets a node join.
+/// The credential with which a node joins.
 #[derive(Debug, Clone)]
 pub enum Pass {
     Token(Token),
@@ -60,7 +60,7 @@ pub enum Pass {
 /// The new node's message.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
-    /// `None` for the pre-shared secret.
+    /// The public part of the token, or `None` if the node uses the pre-shared secret.
     pub claim: Option<Claim>,
     proof: [u8; 32],
 }
@@ -124,7 +124,7 @@ impl Request {
         if self.claim.is_some() { "token" } else { "cluster_secret" }
     }
 
-    /// The member's decision.
+    /// Checks the new node's proof, and grants it the cluster's CAs if that is valid.
     pub fn decide(
         &self,
         binding: &[u8],

@@ -60,7 +60,7 @@ pub struct Keyring {
     serial: u64,
     stage: Stage,
     newest: Authority,
-    /// Present exactly while a rotation is in progress.
+    /// The old CA, which is present exactly while a rotation is in progress.
     previous: Option<Authority>,
 }
 
@@ -181,7 +181,7 @@ impl Keyring {
     }
 
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        // serde's own messages quote the input, which holds keys.
+        // Only the line is reported, because serde's messages quote the input, which holds keys.
         let mut stored: Stored = serde_json::from_slice(bytes)
             .map_err(|error| Error(format!("it is malformed in line {}", error.line())))?;
         if stored.format != FORMAT {
@@ -224,7 +224,8 @@ impl Keyring {
         Revision { serial: self.serial, digest: self.newest.fingerprint() }
     }
 
-    /// The CA that tokens pin and derive from. So a rotation revokes them as soon as it begins.
+    /// The CA that tokens pin and derive from. A rotation therefore revokes all tokens as soon as
+    /// it begins.
     pub(crate) fn newest(&self) -> &Authority {
         &self.newest
     }
@@ -239,7 +240,7 @@ impl Keyring {
         self.previous.iter().chain([&self.newest])
     }
 
-    /// Their certificates as PEM.
+    /// The certificates of the trusted CAs, as PEM.
     pub fn certificates(&self) -> String {
         self.authorities().map(|authority| authority.pem.as_str()).collect()
     }

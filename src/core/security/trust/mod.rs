@@ -40,7 +40,7 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
 
-/// The cause and the next step. Never contains a secret.
+/// An error whose text gives the cause and the next step. It never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(pub String);
@@ -63,7 +63,8 @@ impl From<rustls::Error> for Error {
     }
 }
 
-/// Who sent a request to the admin port. An extension of every request except probes.
+/// The sender of a request to the admin port. Every request except probes carries it as an HTTP
+/// extension.
 #[derive(Debug, Clone)]
 pub struct AdminCaller {
     pub address: SocketAddr,

@@ -33,15 +33,16 @@ impl Default for Issuance {
     }
 }
 
-/// What a node proves itself with, and whom it trusts.
+/// A node's own certificate, and the CAs by which it verifies other nodes.
 pub struct Trust {
     dir: PathBuf,
     issuance: Issuance,
     secret: Option<ClusterSecret>,
     allows_plaintext: bool,
-    /// Held only to copy or replace the pointer, so that handshakes never wait for a disk.
+    /// The certificate and CAs in use. The lock is held only to copy or replace the pointer, so
+    /// that handshakes never wait for a disk.
     current: Mutex<Arc<Current>>,
-    /// Orders changes. Holds what was last written to `DIR/tls`.
+    /// The lock that serialises changes. It holds what was last written to `DIR/tls`.
     writer: Mutex<Option<Arc<Current>>>,
 }
 
@@ -137,7 +138,8 @@ impl Current {
 
     fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
         match &self.source {
-            // A clock that was set back may be before the certificate's start.
+            // The range also has a lower bound, because a clock that was set back may be before the
+            // certificate's start.
             Source::BuiltIn(_) => {
                 let fresh = -BACKDATE_S / 2..issuance.lifetime_s * 2 / 3;
                 Ok(!fresh.contains(&(now_s - self.made_at_s)))
@@ -166,7 +168,7 @@ impl Trust {
         })
     }
 
-    /// The trust of the stopped node in `dir`, if it is secure.
+    /// Loads the certificates of the stopped node in `dir`. Returns `None` if none are stored.
     pub fn of_stopped(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
         let open = |source| Self::new(dir, source, Some(node), Issuance::default()).map(Arc::new);
         store::load(dir)?.map(open).transpose()
@@ -206,7 +208,7 @@ impl Trust {
         }
     }
 
-    /// Takes the certificate of the node id that the cluster assigned. Blocks on the disk.
+    /// Switches to a certificate for the node id that the cluster assigned. Blocks on the disk.
     pub fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
         let _writer = self.writer.lock();
         let current = self.current();

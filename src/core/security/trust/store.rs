@@ -85,7 +85,8 @@ pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
 /// Deletes the keys and the password of a node that was removed from its cluster.
 pub(super) fn erase(dir: &Path) -> Result<(), Error> {
     replace(&dir.join(REMOVED), b"", PUBLIC)?;
-    // An interrupted `replace` leaves a copy. One failure must not spare the other files.
+    // An interrupted `replace` leaves a `.tmp` copy, which is removed too. Every file is tried,
+    // even after an error.
     let files = [KEYRING, NODE_FILE, ADMIN_FILE].map(|name| dir.join(name));
     let outcomes = files.map(|file| remove(&file).and(remove(&file.with_extension("tmp"))));
     outcomes.into_iter().collect()

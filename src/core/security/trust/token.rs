@@ -38,7 +38,7 @@ impl Claim {
     }
 }
 
-/// Lets any number of nodes join until it expires.
+/// A join token, which admits any number of nodes until it expires.
 #[derive(Clone)]
 pub struct Token {
     pub(super) pin: [u8; 32],
@@ -52,7 +52,7 @@ impl Token {
         Self { pin: keyring.newest().fingerprint(), claim, secret: claim.secret(keyring) }
     }
 
-    /// Ignores white space, which mail and terminals add when they wrap a line.
+    /// Reads a token. It ignores white space, which mail and terminals add when they wrap a line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let text = text_without_bom(text).split_whitespace();
         let text = Zeroizing::new(text.collect::<String>());
