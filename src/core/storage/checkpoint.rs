@@ -15,9 +15,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Flushed offsets: up to where no log has to be scanned after a crash. Never write more than
-/// [`super::Log::flushed_offset`] said, and after a truncation or a recovery that ended below what
-/// is written here, write the file again before the log is appended to.
+/// Recovery points: the offsets below which a log need not be scanned after a crash. Never write
+/// more than `Log::recovery_point`. After a truncation or a recovery that ended below the stored
+/// offset, write the file again before the log is appended to.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
@@ -29,7 +29,7 @@ pub const COMPACTED: &str = "cleaner-offset-checkpoint";
 pub const META_PROPERTIES: &str = "meta.properties";
 /// Identity of a partition directory.
 pub const PARTITION_METADATA: &str = "partition.metadata";
-/// Left by a shutdown in good order.
+/// The marker that a clean shutdown leaves.
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// What `meta.properties` says about a data directory.
@@ -52,7 +52,8 @@ impl MetaProperties {
         Ok(Self::read_versioned(disk, data_dir)?.map(|(identity, _)| identity))
     }
 
-    /// Also returns the metadata version that a binary must support to use the directory.
+    /// As `read`, and also returns the metadata version that a binary must support to use the
+    /// directory.
     pub fn read_versioned(
         disk: &Arc<dyn Disk>,
         data_dir: &Path,
@@ -94,8 +95,8 @@ impl MetaProperties {
         Ok(Some((identity, version)))
     }
 
-    /// Writes the file of a new directory, durably. That needs no migration, and the previous
-    /// release can open it.
+    /// Writes the file of a new directory, durably. It records the previous metadata version, so
+    /// that the previous release can open the directory too.
     ///
     /// # Errors
     /// Those of the disk.
@@ -235,7 +236,7 @@ pub(super) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: TopicId) -> Result
     access::replace_small(disk, &path, text.as_bytes()).map_err(Error::io(&path))
 }
 
-/// Marks the data directory as left in good order: the last thing before the process ends.
+/// Writes the clean shutdown marker. This must be the last step before the process ends.
 ///
 /// # Errors
 /// Those of the disk.
@@ -244,7 +245,8 @@ pub fn write_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(),
     access::replace_small(&**disk, &path, b"{\"version\":0}").map_err(Error::io(&path))
 }
 
-/// Whether the mark is there. It is removed, durably, so that a crash later does not find it.
+/// Whether the clean shutdown marker exists. It is removed, durably, so that a crash later does not
+/// find it.
 ///
 /// # Errors
 /// Those of the disk.

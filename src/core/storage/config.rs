@@ -31,8 +31,8 @@ pub struct LogConfig {
     pub compact: bool,
     /// `cleanup.policy` names `delete`: retention applies.
     pub delete: bool,
-    /// `min.cleanable.dirty.ratio`: the part of a compacted log that has to be dirty before the next
-    /// round.
+    /// `min.cleanable.dirty.ratio`: the part of a compacted log that has to be dirty before the
+    /// next round.
     pub dirty_ratio_min: f64,
     /// `min.compaction.lag.ms`: how long a record stays as it is, at least.
     pub compaction_lag_ms_min: i64,
@@ -72,8 +72,8 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// How long a segment is written to: where the topic is compacted, not longer than a record may
-    /// wait for that.
+    /// The time after which a segment is rolled. In a compacted topic it is at most
+    /// `max.compaction.lag.ms`, because the active segment is never compacted.
     pub(super) fn roll_ms(&self) -> i64 {
         if self.compact {
             self.segment_roll_ms.min(self.compaction_lag_ms_max)
@@ -83,15 +83,16 @@ impl LogConfig {
     }
 }
 
-/// Who asks for an append as leader; decides which checks apply.
+/// The source of an append, which decides which checks apply and whether the disk reserve may be
+/// used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// A client's produce: everything is checked.
     Client,
     /// A group or transaction coordinator: sequences are not checked, control batches are fine.
     Coordinator,
-    /// A leader of another node, whose records are copied: it has checked them, and they leave the
-    /// disk reserve alone.
+    /// A follower's copy of its leader's batches. The leader has validated them, and they may not
+    /// use the disk reserve.
     Replica,
     /// The Raft log: as [`Self::Coordinator`], and the disk reserve may be used.
     Raft,

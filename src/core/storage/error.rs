@@ -35,7 +35,7 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The disk refused.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
     Io {
         /// The file or directory.
@@ -65,7 +65,8 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// A sync did not begin, because staged bytes found no space despite their reservation. They are still in memory.
+/// A sync did not begin, because the disk had no space for the staged bytes. They are still in
+/// memory.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(super) struct Unwritten(pub(super) io::Error);
@@ -92,8 +93,8 @@ impl Error {
         matches!(self, Self::Io { source, .. } if is_descriptor_shortage(source))
     }
 
-    /// Whether the system was short of file descriptors or memory, so that nothing is known
-    /// against the disk.
+    /// Whether the system was short of file descriptors or memory, which is no sign of a disk
+    /// fault.
     #[must_use]
     pub fn is_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
@@ -110,7 +111,7 @@ impl Error {
     }
 }
 
-/// One record that made its batch be refused (KIP-467).
+/// One record that caused its batch to be refused (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
     /// The record's index in the batch, from 0.
@@ -180,10 +181,12 @@ pub enum AppendError {
         /// Where the batches begin.
         got: Offset,
     },
-    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again later.
+    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again
+    /// later.
     #[error("the disk is full: {0}")]
     DiskFull(String),
-    /// Nothing was written, because the producer is new and its state does not fit. Try again later.
+    /// Nothing was written, because the producer is new and its state does not fit. Try again
+    /// later.
     #[error(
         "the node has no memory for more producer ids on this partition; reuse producers, lower \
          producer.id.expiration.ms, or raise purlin.memory.bytes"
@@ -198,7 +201,8 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A log has to open on a full disk. Reads detect a hole even without its placeholder.
+/// Ignores a full disk in an optional recovery step, because a log must still open then. For
+/// example, reads detect a corrupt range even if its placeholder was not written.
 pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
     match result {
         Err(Error::Io { path, source }) if is_full(&source) => {

@@ -27,8 +27,9 @@
 //!
 //! # Map
 //!
-//! Start with `local`. A folder uses only those above it, beside `config`, `error`, `limits` and
-//! [`checkpoint`], which has Kafka's small text files.
+//! Start with `local`. A folder imports only from those above it, and from `config`, `error`,
+//! `limits` and [`checkpoint`], which has Kafka's small text files. It may still call a method that
+//! a later folder adds to one of its types.
 //!
 //! | Folder | Job |
 //! |---|---|
@@ -43,7 +44,7 @@
 //! | [`compact`] | Compaction |
 //! | `recovery` | Opens a log after a stop or a crash |
 //! | `integrity` | Finds and repairs corruption |
-//! | [`dump`] | Decodes any stored file for an operator |
+//! | [`dump`] | Decodes segments, indexes and checkpoints for an operator |
 //!
 //! # Invariants
 //!
@@ -54,8 +55,9 @@
 //!   header's was wrong, and the append time if the topic asks for it.
 //! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
 //!   error. Batches are the truth, guarded by their checksums.
-//! - Corruption costs only the batches that it touches, and their offsets are not assigned again.
-//! - A failed sync, or a violated assertion, is final for the log.
+//! - Corruption of flushed batches costs only those that it touches, and their offsets are not
+//!   assigned again.
+//! - A failed sync, or a violated assertion, fails the log: it takes no more writes.
 //!
 //! The crate must never serve bytes whose checksum is wrong, wait for another node, or touch a
 //! file other than through `env::disk`.

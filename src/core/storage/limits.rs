@@ -6,8 +6,8 @@ pub(crate) mod wal;
 /// Bytes of recent batches kept in memory per data directory, over all partitions.
 pub const TAIL_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes flushed in all logs after which the recovery points are written, however soon that is: a
-/// start after a crash reads what lies behind them.
+/// The recovery points are written early once all logs together have flushed this many bytes. That
+/// bounds what a start after a crash has to read.
 pub const RECOVERY_POINT_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Disk space that produce requests may not use, so that the metadata log can still be written.
@@ -19,14 +19,14 @@ pub const SCAN_BUFFER_BYTES: usize = 256 * 1024;
 /// Batches per producer whose retry is recognised (Kafka's number).
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 
-/// Bytes of a checkpoint, properties or producer snapshot file.
+/// The largest checkpoint, properties or producer snapshot file that is read.
 pub const SMALL_FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The most disk space that is reserved ahead of a segment's end at a time.
 pub const SEGMENT_AHEAD_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Bytes that a batch may unpack to for compaction to look into it; a larger one stays as it is.
+/// The largest decompressed size of a batch that compaction filters. A larger batch stays as it is.
 pub const COMPACT_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes of a checkpoint, snapshot or properties file that `purlin log dump` reads.
+/// The largest checkpoint, snapshot or properties file that `purlin log dump` reads.
 pub const DUMP_SMALL_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;

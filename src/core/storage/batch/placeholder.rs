@@ -36,7 +36,8 @@ fn header_crc(header: &BatchHeader) -> u32 {
     crc32c::crc32c(&BatchHeader { crc: 0, ..header.clone() }.encode())
 }
 
-/// The header for a corrupt range of `bytes`, which are at least those of a header.
+/// The placeholder header for a corrupt range of `bytes` bytes, which must be at least the size of
+/// a header.
 pub(crate) fn placeholder(offsets: Range<Offset>, bytes: u64) -> Encoded {
     let header = header(offsets, bytes, LeaderEpoch::NONE, PLACEHOLDER);
     BatchHeader { crc: header_crc(&header), ..header }.encode()
@@ -46,7 +47,7 @@ pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
     header.base_timestamp == PLACEHOLDER && header.crc == header_crc(header)
 }
 
-/// A whole batch that uses up `offsets`.
+/// A valid batch without records that spans `offsets`.
 pub(crate) fn filler(offsets: Range<Offset>, epoch: LeaderEpoch) -> Encoded {
     let header = header(offsets, BatchHeader::SIZE as u64, epoch, FILLER);
     let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);

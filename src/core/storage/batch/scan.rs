@@ -17,7 +17,7 @@ pub(crate) enum Step {
         /// Its header.
         header: BatchHeader,
     },
-    /// No batch. The scanner stays where it is.
+    /// Bytes that are not a batch. The scanner does not advance.
     Bad {
         /// The position of the invalid bytes.
         position: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// From one position, which must be the start of a batch, to another.
+    /// Scans from position `from`, which must be the start of a batch, to `end`.
     pub(crate) fn new(file: &'a dyn DiskFile, from: u64, end: u64) -> Self {
         Self { file, next: from, end, buffer: Vec::new(), buffer_at: from }
     }
@@ -68,7 +68,8 @@ impl<'a> Scanner<'a> {
             let want = count.max(limits::SCAN_BUFFER_BYTES);
             let want = want.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
             if want > self.buffer.capacity() {
-                // Neither copies the old bytes nor zeroes the new ones one by one.
+                // Unlike `resize`, a new vector neither copies the old bytes nor zeroes the new
+                // ones one by one.
                 self.buffer = vec![0; want];
             }
             self.buffer.resize(want, 0);

@@ -12,13 +12,14 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::retention::RetentionTime;
 use purlin_base::types::{Offset, TimestampMs};
 
-/// Refused records that are reported one by one, for one batch.
+/// The most refused records of one batch that are reported individually.
 const RECORD_ERRORS_MAX: usize = 1_000;
 /// A larger batch is validated before its partition is locked, as is any compressed one.
 const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
 /// A compressed batch of at most this size is first validated on its async worker.
 const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
-/// That attempt ends at this much output, or at this many times the batch's size, as lz4 does.
+/// That attempt gives up after this many decompressed bytes, or after `QUICK_RATIO_MAX` times the
+/// batch's size, which is the most that lz4 expands.
 const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
 const QUICK_RATIO_MAX: usize = 255;
 
@@ -44,7 +45,7 @@ pub struct Incoming {
 #[derive(Debug, Clone)]
 pub(crate) enum Body {
     Shared(Bytes),
-    /// Its part of a request's buffer, where it can be stamped.
+    /// The batch's own slice of a request's buffer, which can be stamped without a copy.
     Part(BytesMut),
 }
 
@@ -94,7 +95,8 @@ impl Incoming {
         &self.batch
     }
 
-    /// The bytes, for work that keeps slices of them. Afterwards the batch is no [part](Self::part).
+    /// The bytes, for work that keeps slices of them. Afterwards the batch is no
+    /// [part](Self::part).
     pub fn share(&mut self) -> Bytes {
         let bytes = match &mut self.batch {
             Body::Shared(bytes) => std::mem::take(bytes),
@@ -109,7 +111,8 @@ impl Incoming {
         self.header.as_ref()
     }
 
-    /// Refuses compressed records that only a stored batch may have.
+    /// Refuses a compression framing that Kafka's clients could not read. Stored batches may have
+    /// one.
     pub fn check_framing(&self) -> Result<(), BatchError> {
         let codec = self.header.as_ref().map_err(BatchError::clone)?.compression()?;
         codec.check_arriving(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
@@ -294,8 +297,9 @@ fn check_records(
     })
 }
 
-/// Runs `scan`, which takes a limit for the decompressed bytes, so that an async worker's other tasks
-/// do not wait for long. Handing them over costs more than most small batches, so those get a try first.
+/// Runs `scan`, which takes a limit for the decompressed bytes, so that an async worker's other
+/// tasks do not wait for long. Handing them over costs more than most small batches, so those are
+/// tried in place first.
 fn without_stalling<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
@@ -346,7 +350,7 @@ impl Findings {
         }
     }
 
-    /// Why a job would be delivered too early, or never.
+    /// Explains why a record with this due time would be delivered too early or never, if so.
     fn bad_delay(&self, due: Due) -> Option<String> {
         match due {
             Due::At(time) if self.checks_delays => {

@@ -100,8 +100,8 @@ pub(super) struct Filter {
     /// The offset after the last expired tombstone among them.
     pub(super) tombstones_removed_below: Offset,
     pub(super) expiring: Expiring,
-    /// Earlier segments are left out. They may hold what a tombstone or marker ends, so its time
-    /// must not begin.
+    /// Whether the round skips earlier segments. They may hold the records that a tombstone or
+    /// marker applies to, so no delete horizon may be set.
     pub(super) is_partial: bool,
 }
 
@@ -294,8 +294,8 @@ impl Filter {
         is_allowed && header.has_delete_horizon() && header.base_timestamp <= self.now
     }
 
-    /// Packs records with a delete horizon for a base timestamp (KIP-534): until then readers get
-    /// to see the tombstones.
+    /// Packs records with a delete horizon as their base timestamp (KIP-534): until then readers
+    /// get to see the tombstones.
     fn with_horizon(
         &self,
         header: &BatchHeader,

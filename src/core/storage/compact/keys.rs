@@ -1,14 +1,14 @@
 //! The newest offset of every key, within a bound of memory.
 //!
-//! Keys are told apart by 128 bits of a hash whose key is drawn anew for each map: nobody who does
-//! not know it can make two keys meet, and by chance they do not (decision 030).
+//! Keys are told apart by 128 bits of a hash whose key is drawn anew for each map: without that key
+//! nobody can construct a collision, and one by chance is negligible (decision 030).
 
 use purlin_base::types::Offset;
 use std::collections::HashMap;
 use std::collections::hash_map::{Entry, RandomState};
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher};
 
-/// Two values of one keyed hash (SipHash), of the key behind a 0 and behind a 1.
+/// Two values of one keyed hash (SipHash), of the record key prefixed by 0 and by 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Digest(u64, u64);
 
@@ -18,7 +18,7 @@ impl Hash for Digest {
     }
 }
 
-/// A digest is as random as a hash can be, so it is taken as it is.
+/// An identity hasher, because a digest is already a hash.
 #[derive(Debug, Default)]
 struct Taken(u64);
 

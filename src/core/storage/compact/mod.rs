@@ -1,14 +1,14 @@
 //! Compaction: of every key the last record stays, at its own offset.
 //!
 //! [`compact`] does one round over one log: it notes the newest offset of each key in the part that
-//! was not compacted yet, then writes the segments from the first on anew without what was
-//! overtaken. Nearly all of that happens without the log's lock; under it are only the short steps
+//! was not compacted yet, then rewrites the segments, from the first on, without the superseded
+//! records. Nearly all of that happens without the log's lock; under it are only the short steps
 //! that plan, and that put finished segments in the place of old ones (`replace`).
 //!
 //! Invariants:
 //! - Only flushed records below the last stable offset are touched, and never the segment that is
-//!   written to. Old segments are replaced oldest first: while a tombstone is there, so may be what
-//!   it deletes, never the other way round.
+//!   written to. Old segments are replaced oldest first: a record is removed no later than the
+//!   tombstone that deletes it.
 //! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A
 //!   segment ends where it ended, if need be with a batch without records: a gap between segments
 //!   always means that something was lost.
@@ -31,7 +31,7 @@ pub use round::compact;
 use super::local::log::Log;
 use purlin_base::types::Offset;
 
-/// A log that can be compacted, with its lock inside.
+/// A log that can be compacted. It takes the log's lock itself.
 pub trait CompactTarget {
     /// Does one short step under the lock. `None` when the log was closed, deleted or given up.
     fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T>;
@@ -50,9 +50,10 @@ pub struct CompactionLimits {
 /// Whether tombstones and transaction markers may be removed once their delete horizon has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// Only those below the compaction horizon.
+    /// They may be removed below this offset, the compaction horizon.
     Below(Offset),
-    /// A replica is out of sync. If it missed one, it would keep a deleted or aborted record.
+    /// None may be removed. A replica that is out of sync and missed one would keep a deleted or
+    /// aborted record.
     Deferred,
 }
 
@@ -91,8 +92,8 @@ pub struct Compacted {
     pub bytes_after: u64,
     /// Records that are gone.
     pub records_removed: u64,
-    /// The number of segments before the round.
+    /// The number of segments that the round read.
     pub segments_before: usize,
-    /// The number of segments after the round.
+    /// The number of segments that took their place.
     pub segments_after: usize,
 }

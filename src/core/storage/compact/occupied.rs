@@ -32,7 +32,8 @@ pub enum Occupied {
     None { last: Bytes, next: Offset },
 }
 
-/// Copies only where a hidden batch lies between two others.
+/// Removes the empty batches that `audience` does not need. It copies bytes only if such a batch
+/// lies between two others.
 pub fn occupied(batches: &Bytes, audience: Audience) -> Occupied {
     let mut runs: Vec<Range<usize>> = Vec::new();
     let mut last = 0..0;

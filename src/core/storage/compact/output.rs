@@ -20,7 +20,8 @@ use std::sync::Arc;
 const COMPACT_WRITE_BYTES: usize = 256 * 1024;
 /// Bytes that compaction writes between two syncs, so that no sync of others waits for long.
 const COMPACT_SYNC_BYTES: u64 = 8 * 1024 * 1024;
-/// Small segments that compaction makes one of at a time: they are renamed under the log's lock.
+/// The most segments that are merged into one, because their files are renamed under the log's
+/// lock.
 const COMPACT_SEGMENTS_MERGED_MAX: usize = 32;
 
 /// Positions and relative offsets must fit Kafka's signed 32 bits.
@@ -88,12 +89,13 @@ impl<'a> Output<'a> {
         self.written + self.buffer.len() as u64
     }
 
-    /// By how many bytes a batch may grow, with so many of its segment still to come.
+    /// By how many bytes a batch may grow, if `to_come` bytes of its source segment have yet to be
+    /// added.
     pub(super) fn growth_max(&self, to_come: u64) -> usize {
         usize::try_from(SPAN_MAX.saturating_sub(self.size() + to_come)).unwrap_or(usize::MAX)
     }
 
-    /// Whether another segment still fits behind what is here.
+    /// Whether another segment still fits into this one.
     pub(super) fn has_capacity_for(&self, source: &Source) -> bool {
         let span = source.end.since(self.base);
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
@@ -119,7 +121,7 @@ impl<'a> Output<'a> {
             Fate::Keep => self.push(header, batch, filtered.timestamp),
             Fate::Change(bytes) => {
                 self.changes += 1;
-                // It was packed just now.
+                // The batch was packed just now, so its header parses.
                 let changed = BatchHeader::parse(&bytes).unwrap_or_else(|_| header.clone());
                 self.push(&changed, &bytes, filtered.timestamp)
             }
@@ -169,8 +171,8 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Writes the rest, the indexes and the mark by which a start knows where to look, all durably.
-    /// `None` when the segment would be the same as before.
+    /// Writes the rest, the indexes and the `.swap` mark that tells recovery of the replacement,
+    /// all durably. `None` when the segment would be the same as before.
     pub(super) fn finish(
         mut self,
         aborted: &[AbortedTransaction],

@@ -1,4 +1,4 @@
-//! New segments in the place of old ones, in steps that a crash may end anywhere.
+//! Replaces old segments by a compacted one, in steps that are safe against a crash at any point.
 //!
 //! 1. Without the lock: all files of the new segment are written as `….cleaned` and synced, then
 //!    the mark `BASE.swap` (empty), then the directory is synced.
@@ -6,8 +6,8 @@
 //! 3. Without the lock: the directory is synced. Under it: the other old segments are renamed to
 //!    `….deleted`. Without it: the directory is synced again. Under it: the mark is removed.
 //!
-//! A start that finds a mark removes what the segment of that name reaches over, and builds its
-//! indexes anew. A truncation in between has to end the replacement first.
+//! A start that finds a mark removes the old segments that the segment of that name covers, and
+//! rebuilds its indexes. A truncation in between has to end the replacement first.
 
 use super::output::{Finished, cleaned_path};
 use crate::directory::log_dir::LogDir;
@@ -33,7 +33,7 @@ pub(super) fn mark_path(dir: &Path, base: Offset) -> PathBuf {
 
 impl Editor<'_> {
     /// Puts a finished segment in the place of those that it was made from, if they still are what
-    /// they were. Gives the count of moves that this was.
+    /// they were. Returns a new watch, which this replacement does not invalidate.
     pub(super) fn replace_segments(
         &mut self,
         finished: Finished,
@@ -97,7 +97,8 @@ impl Editor<'_> {
     }
 
     /// Renames what is left of the old segments, so that no start takes it for a part of the log.
-    /// Gives the files that can go now. The names of the new segment must be durable.
+    /// Returns the renamed files, for the caller to delete. The names of the new segment must be
+    /// durable.
     pub(super) fn set_replaced_aside(&mut self) -> Result<Vec<PathBuf>, Error> {
         let Some(replaced) = &self.replaced else { return Ok(Vec::new()) };
         let mut aside = Vec::new();
@@ -117,7 +118,7 @@ impl Editor<'_> {
         Ok(aside)
     }
 
-    /// Removes the mark: nothing is left of the old segments, durably.
+    /// Removes the mark. The old segments must be durably gone.
     pub(super) fn forget_replaced(&mut self) -> Result<(), Error> {
         match self.replaced.take() {
             Some(replaced) => {

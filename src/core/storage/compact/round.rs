@@ -16,7 +16,7 @@ use purlin_base::protocol::records::{BatchHeader, RawRecords, unpack_records};
 use purlin_base::types::Offset;
 use std::io;
 
-/// Bytes that compaction reads or writes between two looks at its rate and at whether to go on.
+/// The bytes that compaction reads or writes between two calls of its `Pace` callback.
 const COMPACT_PACE_BYTES: u64 = 256 * 1024;
 
 /// A callback that gets the bytes read or written since its last call. It may sleep to leave the
@@ -190,8 +190,9 @@ fn read_keys(
     Ok((keys, upto))
 }
 
-/// Notes the tombstones of the part that is said to be clean. If it is not, one would otherwise
-/// expire before the values that it deletes. Gives the offset at which they no longer fit.
+/// Notes the tombstones of the part that a checkpoint says is clean. If the checkpoint is wrong, a
+/// tombstone could otherwise expire before the values that it deletes. Gives the offset at which
+/// they no longer fit.
 fn read_tombstones(
     plan: &Plan,
     keys: &mut KeyMap,
@@ -233,8 +234,8 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
         })
 }
 
-/// Writes the next segment from as many old ones as fit. Gives how many those are, and nothing new
-/// when there is nothing to change.
+/// Writes the next segment from as many old ones as fit. Returns how many those are, and the new
+/// segment unless nothing has changed.
 fn write_next(
     plan: &Plan,
     sources: &[Source],
@@ -291,7 +292,7 @@ fn each_batch(
             }
             _ => return Ok(()),
         };
-        // The next round tries again.
+        // Without memory the round ends, and the next one tries again.
         let reserved = plan.shared.job_memory.reserve(header.total_bytes(), Queueing::Wait);
         let lease = reserved.map_err(|_| Error::CalledOff)?;
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
@@ -308,8 +309,8 @@ fn each_batch(
     }
 }
 
-/// Puts a finished segment in the place of the old ones. Each step leaves a log that a start makes
-/// whole; what waits for the disk happens without the lock.
+/// Puts a finished segment in the place of the old ones. Recovery can complete the replacement
+/// after any step, and the directory is synced without the lock.
 fn put_in_place(
     target: &impl CompactTarget,
     plan: &mut Plan,
@@ -325,7 +326,8 @@ fn put_in_place(
     });
     plan.moves = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
-            // Nothing was done. A mark that stays costs the next start a look, and no more.
+            // Nothing was done. A leftover mark only makes the next start check the segment and
+            // rebuild its indexes.
             let _ = plan.disk.remove_file(&mark);
             return Err(Error::Moved);
         }
@@ -352,7 +354,7 @@ fn sync_names(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
         && !error.is_descriptor_shortage()
         && !plan.is_stale()
     {
-        // Nothing is known any more of which names would last.
+        // After a failed sync, it is unknown which renames are durable.
         target.with_log(|log| log.dir.fail(&format!("syncing the names of segments: {error}")));
     }
     synced

@@ -73,8 +73,8 @@ impl LogDir {
         }
     }
 
-    /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
-    /// deleted that peers can replace.
+    /// Whether reopening the log can cure `error`, because it is no disk fault: descriptors or
+    /// space ran out, or a file was deleted that peers can replace.
     pub fn reopening_fixes(&self, error: &io::Error) -> bool {
         is_full(error)
             || is_descriptor_shortage(error)

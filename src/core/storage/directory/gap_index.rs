@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A row counts only for the batch that it was made from, so a corrupt or missing one only costs
-//!   evidence. The scrub writes it again.
+//! - A row counts only for the batch that it was made from, so a corrupt or missing one only leaves
+//!   that base offset unconfirmed. The scrub writes it again.
 //! - Rows are removed durably before another batch takes their position.
 
 use super::segment_files::SegmentFiles;
@@ -58,7 +58,8 @@ pub(crate) struct Gaps {
 }
 
 impl Gaps {
-    /// `next` is the offset at which the batch before ended.
+    /// Notes a batch, and returns the rows for both sides of the gap before it, if there is one.
+    /// `next` is the offset at which the previous batch ended.
     pub(crate) fn pass(
         &mut self,
         position: u64,

@@ -6,8 +6,8 @@ use purlin_base::types::version::VersionGate;
 #[derive(Debug)]
 pub(crate) enum Layout {
     /// The files of the first release, which every release can open. A log reads the newer files
-    /// that it finds, but starts none and misses none. The metadata's log and the offline tools use
-    /// this, because another release may open their directory next.
+    /// that it finds, but neither creates nor expects them. The metadata's log and the offline
+    /// tools use this, because another release may open their directory next.
     Basic,
     /// The layout of a running node's partitions. It adds the write-ahead log, and the files that
     /// back what Kafka's formats leave unchecked. The gate enables the latest version's formats.

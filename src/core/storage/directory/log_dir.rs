@@ -53,7 +53,7 @@ impl LogDir {
         }
     }
 
-    /// Executes the reads of background jobs.
+    /// The memory budget through which background jobs read large batches.
     pub fn job_memory(&self) -> JobMemory {
         self.shared.job_memory.clone()
     }
@@ -98,7 +98,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Withdraws the promise for offsets from `end` on, before they are truncated.
+    /// Durably removes the offsets from `end` on from `durable-offsets` and `epoch-starts`, before
+    /// they are truncated.
     pub(crate) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
         self.change_durable(|old| {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };

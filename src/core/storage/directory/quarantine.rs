@@ -2,7 +2,8 @@
 //!
 //! A file is `LOG/FROM-UPTO-TIME.REASON` and holds segment bytes as they were. Its name is also the
 //! durable record of a loss, which health reports until an operator acknowledges it. At the size
-//! limit, files of milder reasons go first, then older ones; the record of a loss is only emptied.
+//! limit, files of milder reasons go first, then older ones. The record of a loss is only emptied,
+//! unless the limit on the number of files is reached.
 
 use super::log_dir::LogDir;
 use super::segment_files::SegmentFiles;
@@ -21,9 +22,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes in a node's quarantine. The first bytes of a larger range are kept.
+/// The most bytes in a node's quarantine. The first bytes of a larger range are kept.
 const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Files in a node's quarantine.
+/// The most files in a node's quarantine.
 const QUARANTINE_FILES_MAX: usize = 4096;
 
 /// Why bytes were quarantined, from the mildest reason to the gravest.
@@ -41,7 +42,8 @@ pub enum Reason {
     Lost,
     /// Committed records that were truncated because the leader does not have them.
     Committed,
-    /// Records that a leader lacks which was elected without this replica. They may be committed.
+    /// Records that the leader lacks, after an election without this replica. They may be
+    /// committed.
     Unconfirmed,
 }
 
@@ -298,7 +300,7 @@ impl Quarantine {
     ) -> io::Result<()> {
         let mut is_listed = self.writer.lock();
         let mut files = self.known(&mut is_listed)?;
-        // Distinct times keep names distinct.
+        // Each file gets a later time than all others, so that names are distinct.
         let time = files.iter().map(|file| TimestampMs(file.time.0 + 1)).fold(now, Ord::max);
         let mut entry = self.entry(log, offsets, time, reason);
         let wanted = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();

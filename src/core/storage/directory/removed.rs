@@ -56,7 +56,8 @@ fn shorten(file: &dyn DiskFile) {
     }
 }
 
-/// Removes the directory of a partition that is gone, with all in it. Takes its time.
+/// Removes the directory of a partition that is gone, with all its files. It blocks while large
+/// files are truncated in steps.
 ///
 /// # Errors
 /// Those of the disk; part of it may be left.

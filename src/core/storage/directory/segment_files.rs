@@ -19,11 +19,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 /// The scrub leaves a segment in the page cache for this long after a write or read.
 const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
 
-/// The pages that Linux handles as one are this large at most, on the machines that we know.
+/// The largest folio (a group of pages that Linux caches as one) on known machines.
 const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// A look into the page cache that misses starts a small read, which disturbs the kernel's
-/// read-ahead. So many reads of the segment do without one afterwards.
+/// read-ahead. After a miss, this many reads of the segment skip the look.
 const PROBES_SKIPPED_AFTER_MISS: u32 = 64;
 
 /// Where the files of a segment are, and those that are open.
@@ -53,8 +53,8 @@ pub(crate) struct SegmentFiles {
     /// Whether a lookup met a hole that the log does not know.
     pub(crate) needs_scrub: AtomicBool,
     pub(crate) bad_blocks: Arc<BadBlocks>,
-    /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw
-    /// so.
+    /// Whether it was written or read since [`Self::is_cold`] last looked, and the last time at
+    /// which that found it used.
     was_used: AtomicBool,
     used_ms: AtomicI64,
 }
@@ -144,6 +144,8 @@ impl SegmentFiles {
         self.probes_skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
+    /// Notes that a streamed response met a batch that it could not send, so no later read of this
+    /// segment is streamed.
     pub(crate) fn set_irregular(&self) {
         self.is_irregular.store(true, Ordering::Relaxed);
     }
@@ -188,7 +190,7 @@ impl SegmentFiles {
         self.shared.space.can_spare(bytes)
     }
 
-    /// Whether so many blocks can be set aside on the disk.
+    /// Whether `bytes` of disk blocks may be allocated ahead of the writes.
     pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
         self.shared.space.can_set_aside(bytes)
     }
@@ -225,7 +227,7 @@ impl SegmentFiles {
         self.pinned().is_some()
     }
 
-    /// Lets go of the log file.
+    /// Drops the handle that keeps the log file open for writing.
     pub(crate) fn unpin(&self) {
         *self.pinned.lock() = None;
     }
@@ -267,7 +269,7 @@ impl SegmentFiles {
         self.txn_index_suspect.swap(is_suspect, Ordering::Relaxed)
     }
 
-    /// Whether nothing is left but what is open.
+    /// Whether the log file was durably removed, so that only open handles can still read it.
     pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Relaxed)
     }

@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
-/// Bytes of buffers for reads from the disk that are kept to be filled again.
+/// The most bytes of read buffers that are pooled for reuse.
 const READ_BUFFER_BYTES_KEPT_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that are read before anybody asks for them, per data directory, over all partitions.
 const READ_AHEAD_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -40,7 +40,7 @@ const READ_AHEAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The bounds of [`Shared`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedBounds {
-    /// Files of segments that are not written to, kept open.
+    /// The most segment and index files that the cache keeps open.
     pub open_files_max: usize,
     /// Bytes of recent batches kept in memory.
     pub tail_bytes_max: usize,
@@ -123,7 +123,7 @@ impl Shared {
     }
 
     /// As [`Self::new`], for logs that any release may open next: they write only the files of the
-    /// first release, and miss no others. [`Self::gated`] does not change that.
+    /// first release, and expect no others. [`Self::gated`] does not change that.
     #[must_use]
     pub fn with_basic_layout(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
         let shared = Self::new(disk, data_dir);
@@ -131,7 +131,7 @@ impl Shared {
         shared
     }
 
-    /// For the logs under `data_dir`, with bounds of one's own.
+    /// For the logs under `data_dir`, with custom bounds.
     #[must_use]
     pub fn with_bounds(disk: Arc<dyn Disk>, data_dir: &Path, bounds: SharedBounds) -> Arc<Self> {
         Self::within(disk, data_dir, bounds, MemoryBudget::default())
@@ -211,7 +211,7 @@ impl Shared {
         &self.key_index
     }
 
-    /// All that was appended to any of the logs, and flushed, since the start.
+    /// The bytes that all logs together have flushed since the node started.
     #[must_use]
     pub fn flushed_bytes(&self) -> u64 {
         self.flushed_bytes.load(Ordering::Relaxed)
@@ -331,7 +331,8 @@ impl Shared {
         self.quarantine.refresh()
     }
 
-    /// Drops the entries of `durable-offsets` whose partitions are not `assigned`, and syncs it.
+    /// Drops the entries of `durable-offsets` and `epoch-starts` whose partitions are not
+    /// `assigned`, and syncs both files.
     pub fn sync_durable_offsets(
         &self,
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,

@@ -17,11 +17,12 @@ const DISK_RECHECK_BYTES: u64 = 16 * 1024 * 1024;
 /// write stage, and a block for each log.
 const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
-/// Only this part of the free space is reserved at a time, because others may reserve too before
-/// the next check.
+/// One reservation takes at most the free space divided by this, because others may reserve too
+/// before the next check.
 const SET_ASIDE_DIVISOR: u64 = 16;
 
-/// Unused blocks are granted up to this part of the usable space, and given back at twice as much.
+/// Blocks that are reserved ahead and still unused may total the usable space divided by this. They
+/// are released at twice as much.
 const UNUSED_DIVISOR: u64 = 8;
 
 /// The guard of one data directory.
@@ -114,7 +115,7 @@ impl Space {
         ))
     }
 
-    /// The free bytes beyond the reserve; none if the disk does not say.
+    /// The free bytes beyond the reserve, or zero if the disk does not report them.
     pub(crate) fn usable_now(&self) -> u64 {
         self.available_bytes().map_or(0, |bytes| bytes.saturating_sub(self.reserve_bytes))
     }
@@ -129,13 +130,14 @@ impl Space {
             || self.available_bytes().is_none_or(|free| free >= self.reserve_bytes / 2 + bytes)
     }
 
-    /// Takes bytes of what may be appended before the disk is asked again, if there are as many.
+    /// Deducts `bytes` from what may be appended before the next check of the disk, and returns
+    /// whether that covered them.
     pub(crate) fn can_spare(&self, bytes: u64) -> bool {
         let want = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.granted.fetch_sub(want, Ordering::Relaxed) >= want
     }
 
-    /// Whether all that the write stage can hold would hardly matter to the disk.
+    /// Whether there is so much free space that small appends may be queued without a reservation.
     pub(crate) fn is_ample(&self) -> bool {
         self.usable_bytes.load(Ordering::Relaxed) >= UNRESERVED_SPACE_BYTES_MIN
     }

@@ -39,11 +39,11 @@ pub(crate) enum End {
 /// What is known about the gaps that compaction leaves in a log's offsets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Jumps {
-    /// The log has none.
+    /// The log has no gaps.
     Impossible,
     /// A flush syncs the gap index with the batches, and peers have what was acknowledged.
     Indexed,
-    /// Any batch may follow one.
+    /// Any batch may follow a gap.
     Possible,
 }
 

@@ -12,7 +12,7 @@ use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads a file entry by entry; `decode` sees the entry before it, and may complain.
+/// Reads a file entry by entry; `decode` sees the entry before it, and may report a problem.
 struct Rows<E, D> {
     file: Arc<dyn DiskFile>,
     path: Arc<Path>,

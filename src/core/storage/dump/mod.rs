@@ -1,9 +1,11 @@
-//! What is in a file of a data directory, for people: every kind of file, entry by entry.
+//! Decodes a file of a data directory for an operator, entry by entry. `Kind` lists the supported
+//! files.
 //!
 //! A dump is for when something is wrong, so it goes on where a reader would refuse: what is
 //! corrupt becomes an [`Entry::Problem`], with its position in the file.
 //!
-//! Invariant: a dump only reads. It holds one batch or a few entries, however large the file.
+//! Invariant: a dump only reads. Of a segment or an index, it holds one batch or a few entries at a
+//! time, however large the file.
 
 mod fixed;
 mod segment;
@@ -52,7 +54,7 @@ pub enum Entry {
     Batch(BatchEntry),
     /// A record of the batch before it.
     Record(RecordEntry),
-    /// Zeros behind the last batch, for batches to come.
+    /// Preallocated zeros after the last batch.
     Room {
         /// Where they begin.
         position: u64,
@@ -68,14 +70,14 @@ pub enum Entry {
     },
     /// An entry of a time index.
     Time {
-        /// No record up to the offset has a larger one.
+        /// The largest timestamp in the segment up to the offset.
         timestamp: TimestampMs,
         /// Last offset of the batch that has it.
         offset: Offset,
     },
     /// An aborted transaction.
     Aborted {
-        /// Whose it was.
+        /// The producer of the transaction.
         producer_id: ProducerId,
         /// Its first offset.
         first_offset: Offset,
@@ -109,7 +111,7 @@ pub enum Entry {
         /// The value.
         value: String,
     },
-    /// Something that should not be so.
+    /// Corruption, or another irregularity in the file.
     Problem {
         /// Where in the file, in bytes (in lines, for text).
         position: u64,
@@ -155,7 +157,7 @@ pub struct BatchEntry {
     pub bytes: usize,
     /// The stored checksum.
     pub crc: u32,
-    /// Whether it fits the bytes.
+    /// Whether the checksum matches the bytes.
     pub is_valid: bool,
 }
 
@@ -222,7 +224,7 @@ pub fn kind_of(name: &str) -> Option<Kind> {
     match name {
         epochs::FILE => Some(Kind::LeaderEpochs),
         name if wal::is_file(name) => Some(Kind::Properties),
-        // Kafka has one more of them, for its cleaner.
+        // All files of offsets by partition have this suffix and the same format.
         name if name.ends_with("-offset-checkpoint") => Some(Kind::Offsets),
         checkpoint::META_PROPERTIES
         | checkpoint::PARTITION_METADATA

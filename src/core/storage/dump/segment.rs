@@ -93,7 +93,7 @@ impl Batches {
         Ok(Some(Entry::Batch(batch_entry(&header, position, is_valid))))
     }
 
-    /// Without a good header nothing after it can be found.
+    /// Ends the dump with a problem, because no later batch can be found without a valid header.
     fn stop(&mut self, position: u64, length: u64, why: &str) -> Entry {
         self.ended = true;
         let left = length - position;

@@ -10,17 +10,18 @@ struct Barrier {
     complete: Condvar,
 }
 
-/// One thread's membership of a barrier. Nobody waits for a seat that was dropped.
+/// One thread's membership of a barrier. A dropped seat counts as arrived.
 pub(crate) struct Seat(Arc<Barrier>);
 
 impl Seat {
+    /// Creates a barrier for `count` threads, and returns their seats.
     pub(crate) fn row(count: usize) -> impl Iterator<Item = Self> {
         let barrier =
             Arc::new(Barrier { seats: count, absent: Mutex::new(count), complete: Condvar::new() });
         std::iter::repeat_n(barrier, count).map(Self)
     }
 
-    /// Whether the row has no other seat.
+    /// Whether the barrier has no other seat.
     pub(crate) fn is_alone(&self) -> bool {
         self.0.seats == 1
     }

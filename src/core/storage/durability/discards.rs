@@ -2,7 +2,7 @@
 //! acknowledged one, so such a log must not win an election unconfirmed (decision 010).
 //!
 //! One empty file stands for all of them, so that a start needs one sync. If the next start still
-//! finds it, every log counts.
+//! finds it, every log is assumed to have lost its tail.
 
 use crate::error::{Error, unless_full};
 use crate::file::access::replace_small;
@@ -27,7 +27,7 @@ struct State {
     is_loaded: bool,
     has_file: bool,
     includes_all: bool,
-    /// By directory name.
+    /// The directory names of the logs whose tail was discarded.
     logs: BTreeSet<String>,
 }
 
@@ -45,7 +45,8 @@ impl Discards {
         state
     }
 
-    /// Called before the bytes are removed. `None` if they may belong to any log.
+    /// Records a discarded tail, before its bytes are removed. `log` is `None` if they may belong
+    /// to any log.
     pub(crate) fn record(&self, log: Option<&str>) -> Result<(), Error> {
         let mut state = self.state();
         state.includes_all |= log.is_none();
@@ -64,7 +65,7 @@ impl Discards {
         state.includes_all || state.logs.contains(log)
     }
 
-    /// Called once all of them have been in sync again.
+    /// Forgets all discarded tails. It is called once all those logs have been in sync again.
     pub fn clear(&self) -> Result<(), Error> {
         let mut state = self.state();
         let cleared = State { is_loaded: true, ..State::default() };

@@ -60,8 +60,9 @@ impl EpochStarts {
         self.slots.open()
     }
 
-    /// Adds an epoch, unless it is the newest. Drops those that the checkpoint has, below
-    /// `saved_upto`, except for the one that now ends. Returns whether that needs a sync.
+    /// Adds an epoch, unless it is the newest. Drops the epochs that begin below `saved_upto`,
+    /// which the checkpoint has, except for the one that now ends. Returns whether the file needs a
+    /// sync.
     pub(crate) fn record(
         &self,
         log: Key,
@@ -89,7 +90,8 @@ impl EpochStarts {
         self.sync()
     }
 
-    /// Makes all changes so far durable. Callers take turns, because only one would see an error.
+    /// Makes all changes so far durable. Calls are serialised, because only one of two concurrent
+    /// syncs would see an error.
     pub(crate) fn sync(&self) -> Result<(), Error> {
         let mut has_failed = self.has_failed.lock();
         if *has_failed {
@@ -101,7 +103,8 @@ impl EpochStarts {
         synced
     }
 
-    /// Durably removes the other logs' epochs, which would contradict the next replica of that name.
+    /// Durably removes the epochs of the logs that `keep` rejects. They would contradict a later
+    /// replica of the same partition.
     pub(crate) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
         self.slots.retain(|(log, _)| keep(log))?;
         self.sync()

@@ -2,8 +2,8 @@
 //!
 //! An entry is overwritten after every flush and before the acknowledgement, without a sync of its
 //! own. It is exact after the process is killed, and a lower bound after a power loss. It is synced
-//! before a truncation or deletion, so it never promises records that were removed on purpose.
-//! A missing or corrupt entry only costs evidence.
+//! before a truncation or deletion, so it never promises records that were removed on purpose. A
+//! missing or corrupt entry loses no record, but recovery then knows less about what was flushed.
 
 use crate::file::slots::Row;
 use bytes::{Buf as _, BufMut as _};
@@ -26,7 +26,7 @@ pub(crate) struct Durable {
     pub(crate) flushed: Offset,
     /// Leader epoch of the record before `flushed`.
     pub(crate) last_epoch: LeaderEpoch,
-    /// Below this, the leader epoch checkpoint with the checksum `epochs_crc` is right.
+    /// Below this offset, the leader epoch checkpoint with the checksum `epochs_crc` is right.
     pub(crate) recovery_point: Offset,
     pub(crate) epochs_crc: u32,
 }

@@ -52,7 +52,7 @@ pub(crate) fn path_of(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
     dir.join(format!("{:020}{}", base.0, kind.suffix()))
 }
 
-/// The reverse of [`path_of`]; nothing for any other name.
+/// The reverse of [`path_of`]. Returns `None` for any other name.
 pub(crate) fn parse_name(name: &str) -> Option<(Offset, FileKind)> {
     let (digits, _) = name.split_once('.')?;
     if digits.len() != 20 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -89,7 +89,7 @@ impl OpenFiles {
         Self { opened: Mutex::default(), count_max: count_max.max(1) }
     }
 
-    /// The file, opened now or earlier.
+    /// Returns the cached file, or calls `open` and caches the result.
     pub(crate) fn get(
         &self,
         key: Key,
@@ -103,7 +103,7 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// The file, if it is open.
+    /// Returns the file if it is cached, and marks it as recently used.
     pub(crate) fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
         let mut opened = self.opened.lock();
         opened.uses += 1;

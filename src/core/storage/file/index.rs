@@ -37,9 +37,9 @@ pub(crate) struct PositionEntry {
 /// An entry of the time index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
-    /// No record up to the batch has a larger one.
+    /// The largest timestamp in the segment up to and including the batch.
     pub(crate) timestamp: TimestampMs,
-    /// Last offset of the batch that has it.
+    /// The last offset of the batch that has this timestamp.
     pub(crate) offset: Offset,
 }
 
@@ -85,7 +85,7 @@ impl Entry for TimeEntry {
     }
 }
 
-/// How many entries are read at once when the search has come close.
+/// A binary search reads the remaining entries at once when at most this many are left.
 const BLOCK_ENTRIES: u64 = 256;
 
 /// The last of `count` entries in `file` for which `fits` holds, where `fits` holds for a prefix.
@@ -126,7 +126,7 @@ pub(crate) fn last_within<E: Entry>(
     Ok((low..).zip(entries).take_while(|(_, entry)| fits(*entry)).last())
 }
 
-/// All entries of a file's bytes. A rest that is no whole entry is left out.
+/// All entries of a file's bytes. An incomplete last entry is ignored.
 pub(crate) fn decode_all<E: Entry>(bytes: &[u8], base: Offset) -> Vec<E> {
     bytes.chunks_exact(E::SIZE).map(|entry| E::decode(entry, base)).collect()
 }

@@ -1,4 +1,5 @@
-//! A file of checksummed entries for all logs of a data directory, each overwritten in its own slot.
+//! A file of checksummed entries for all logs of a data directory, each overwritten in its own
+//! slot.
 //!
 //! A slot with a wrong checksum is free, so corruption only removes entries.
 
@@ -14,10 +15,11 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Divides a sector, so that an entry is never torn.
+/// The size of a slot. It divides the sector size, so that an entry is never torn.
 const ENTRY_BYTES: usize = 64;
 const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
-/// Copying this much costs less than another system call.
+/// Slots that are at most this far apart share one write, because copying the bytes between them
+/// costs less than another system call.
 const RUN_GAP_BYTES: usize = 4096;
 
 /// An entry. With its key it fits into [`CHECKED_BYTES`].
@@ -53,7 +55,7 @@ pub(crate) struct Slots<R: Row> {
 #[derive(Debug)]
 struct Table<R: Row> {
     is_loaded: bool,
-    /// Whether the first write has to replace the file.
+    /// Whether the file could not be read, so that the first write has to replace it.
     is_unreadable: bool,
     file: Option<Arc<dyn DiskFile>>,
     /// Each entry with its slot in the file.
@@ -104,7 +106,7 @@ impl<R: Row> Slots<R> {
         Ok(table)
     }
 
-    /// `None` if the file is unreadable.
+    /// Reads the file, with one retry. Returns `None` if it is unreadable.
     fn read(&self) -> Result<Option<Vec<u8>>, Error> {
         let read = || access::read_small(&*self.disk, &self.dir.join(R::FILE));
         match read().or_else(|_| read()) {
@@ -162,7 +164,7 @@ impl<R: Row> Slots<R> {
     }
 
     /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
-    /// Returns their number.
+    /// Returns how many were applied.
     pub(crate) fn update_all(
         &self,
         updates: impl ExactSizeIterator<Item = (R::Key, impl FnOnce(R) -> R)>,
@@ -192,7 +194,7 @@ impl<R: Row> Slots<R> {
             return Ok(Arc::clone(file));
         }
         if table.is_unreadable {
-            // If it became readable again, its promises would be out of date.
+            // The file is emptied, because its entries would be stale if it became readable again.
             access::replace_small(&*self.disk, &self.dir.join(R::FILE), &[])?;
             table.is_unreadable = false;
         }

@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The unit in which a failed read is repeated: Linux fails whole pages.
 const BAD_BLOCK_BYTES: u64 = 4096;
-/// Unreadable ranges that are remembered for one file. Further ones widen the last.
+/// The most unreadable ranges that are remembered for one file. Further ones widen the last.
 const BAD_RANGES_MAX: usize = 64;
-/// Logs whose read errors are remembered for health.
+/// The most logs whose read errors are remembered for the health report.
 const READ_ERROR_LOGS_MAX: usize = 1024;
 
 /// The directories in which a read has failed since the node started.
@@ -97,6 +97,7 @@ impl BadBlocks {
         self.has_news.load(Ordering::Relaxed)
     }
 
+    /// Returns whether a bad range was added since the last call.
     pub(crate) fn take_news(&self) -> bool {
         self.has_news.swap(false, Ordering::Relaxed)
     }
@@ -122,6 +123,7 @@ impl BadBlocks {
     }
 }
 
+/// A view of a file in which unreadable blocks read as `0xff` instead of failing.
 #[derive(Debug)]
 struct Tolerant {
     /// `None` if it could not be opened.
@@ -156,7 +158,7 @@ impl Tolerant {
     }
 }
 
-/// A file that cannot be reopened says nothing about the device.
+/// Whether a read error points to the device. A missing file or a lack of resources does not.
 fn is_bad_block(error: &io::Error) -> bool {
     !is_shortage(error) && error.kind() != io::ErrorKind::NotFound
 }

@@ -53,7 +53,7 @@ pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Takes the request if this thread is in a batch.
+/// Holds the request back if this thread is inside `batch_flushes`, and returns whether it did.
 pub(crate) fn hold(
     flusher: &Flusher,
     target: &Arc<dyn FlushTarget>,

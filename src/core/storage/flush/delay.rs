@@ -7,7 +7,8 @@ use crate::limits::wal::FLUSH_DELAY_MICROS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The steps of that delay. With their ratio, at most one sync in five delays a commit in vain.
+/// The steps by which the delay grows and shrinks. With their ratio, at most one sync in five
+/// delays a commit in vain.
 const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
 const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 

@@ -22,11 +22,11 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{fmt, io};
 
-/// A log that can be flushed, with its lock inside.
+/// A log that can be flushed. The methods take the log's lock themselves.
 pub trait FlushTarget: Send + Sync {
-    /// Takes the lock; [`crate::Log::start_flush`].
+    /// Takes the lock, and calls [`crate::Log::start_flush`].
     fn start_flush(&self) -> Option<FlushJob>;
-    /// Takes the lock; [`crate::Log::finish_flush`], and wakes who waits.
+    /// Takes the lock, calls [`crate::Log::finish_flush`], and wakes the waiters.
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>);
 
     /// As [`Self::start_flush`], without waiting, for a flush that the write-ahead log can take.
@@ -45,8 +45,8 @@ pub trait FlushTarget: Send + Sync {
         false
     }
 
-    /// As [`Self::finish_flush`] for a durable entry, without waiting. Gives the job back if it
-    /// would.
+    /// As [`Self::finish_flush`] for a durable entry, without waiting. Returns the job if the lock
+    /// is busy.
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         if self.is_busy() {
             return Some(job);
@@ -77,8 +77,8 @@ enum Step {
     Finish(Target, FlushJob),
 }
 
-/// Each target is in at most one list, so the number of logs bounds them all. Times are those of
-/// queueing.
+/// The pending flushes, with the times at which they were queued. Each target is in at most one
+/// list, so the number of logs bounds them all.
 #[derive(Default)]
 struct Queue {
     phases: FxHashMap<usize, Phase>,
@@ -109,7 +109,7 @@ impl Queue {
         !self.is_collecting && (!self.requested.is_empty() || !self.started.is_empty())
     }
 
-    /// `None` if some flush must be collected at once.
+    /// The time until which collecting may wait, or `None` if some flush must be collected at once.
     fn due(&self) -> Option<RunningInstant> {
         self.due.filter(|_| self.started.is_empty())
     }
@@ -172,7 +172,7 @@ fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
 }
 
 impl Flusher {
-    /// Starts the threads: so many for syncing segments, and one more for the write-ahead log. With
+    /// Starts `threads` threads for syncing segments, and one more for the write-ahead log. With
     /// none, nothing is flushed until [`Self::flush_waiting`] is called: a simulation or a test
     /// then decides when a flush happens.
     ///
@@ -235,7 +235,8 @@ impl Flusher {
     }
 
     /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
-    /// needs followers too, may be delayed to share a sync.
+    /// needs followers too, may be delayed to share a sync, but only if it is requested inside
+    /// `batch_flushes`.
     pub fn schedule(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
         if !batching::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
@@ -255,7 +256,8 @@ impl Flusher {
         let work = &self.0.0;
         let now = RunningInstant::now();
         let mut queue = work.queue.lock();
-        // Otherwise a thread is on its way, or will look again when it is done.
+        // Only an idle flusher needs a wake-up. Otherwise a thread is on its way, or will look
+        // again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
         if can_wait && queue.requested.is_empty() {
             queue.due = work.delay.get().map(|delay| now + delay);
@@ -334,7 +336,7 @@ impl Work {
         }
     }
 
-    /// Runs `finish`, which ends flushes, and then wakes in one trip all who waited for them.
+    /// Runs `finish`, which ends flushes, and then wakes all their waiters together.
     fn announce(&self, finish: impl FnOnce()) {
         match self.batch_waker.get() {
             Some(batch_waker) => batch_waker.together(finish),
@@ -357,7 +359,8 @@ impl Work {
                 && spawn::thread("stream-flusher", move || work.serve_streams()).is_ok()
         };
         let request = (now, Arc::clone(target));
-        // Once the flusher has stopped, their threads may be gone.
+        // Once the flusher has stopped, the stream threads may be gone, so nothing is routed to
+        // them.
         let bytes = if queue.stopped { 0 } else { bytes };
         let refused =
             queue.streams.offer((identity(target), request), bytes, now - self.started, add_thread);
@@ -454,8 +457,8 @@ impl Work {
         guarded(|| self.announce(|| wakers.into_iter().for_each(wakeups::wake)));
     }
 
-    /// Also wakes the threads that streams need, and ends the collecting thread's delay if
-    /// something urgent was queued.
+    /// Releases the queue's lock, wakes the threads that streams need, and ends the collecting
+    /// thread's delay if something urgent was queued.
     fn unlock(&self, mut queue: MutexGuard<'_, Queue>) {
         let is_urgent = queue.is_delaying && queue.due().is_none();
         let wake_ups = queue.streams.take_wake_ups();
@@ -505,7 +508,8 @@ impl Work {
         Some(Step::Flush(target))
     }
 
-    /// Wakes nobody for the work that it leaves in the queue: the caller looks there next.
+    /// Runs one step. It wakes no thread for the work that it leaves in the queue: the caller looks
+    /// there next.
     fn run(self: &Arc<Self>, step: Step) {
         let done = match step {
             Step::Collect(requested, started) => return self.collect(requested, started),

@@ -54,7 +54,8 @@ pub struct FlushJob {
 #[derive(Debug)]
 pub(super) struct SmallFlush {
     pub(super) entry: Entry,
-    /// To be written along with those of other entries, once they are durable.
+    /// The update of `durable-offsets`, which is written with those of the other entries once they
+    /// are durable.
     pub(super) durable: Option<DurableUpdate>,
 }
 
@@ -112,7 +113,7 @@ impl FlushJob {
     }
 }
 
-/// An entry that was prepared under the log's lock, to be written without it.
+/// An entry of `durable-offsets` that was prepared under the log's lock, to be written without it.
 #[derive(Debug)]
 pub struct DurableUpdate {
     pub(super) shared: Arc<Shared>,

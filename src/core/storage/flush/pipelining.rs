@@ -5,14 +5,14 @@
 //! only while further ones keep arriving during the syncs: that shows that the producer is not held
 //! up.
 //!
-//! Pure: `T` is an instant.
+//! This module reads no clock: callers pass the time as a `T`.
 
 use crate::limits::wal::{PIPELINED_WAIT, STREAM_FLUSH_BYTES};
 use std::ops::Add;
 use std::time::Duration;
 
-/// The batches of one producer that a sync of the write-ahead log waits for, and for how long. The
-/// Java producer has no more in flight.
+/// The most batches of one producer that share a delayed sync. The Java producer has no more in
+/// flight.
 const PIPELINED_BATCHES_MAX: u32 = 5;
 
 #[derive(Debug)]

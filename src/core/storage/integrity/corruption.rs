@@ -62,7 +62,8 @@ impl CorruptRanges<'_> {
     }
 
     /// Whether all of `offsets` is corrupt or missing. It reads what no known hole covers, because
-    /// a scrub may have yet to locate the corruption. A failed read proves none. May wait for the disk.
+    /// a scrub may have yet to locate the corruption. A failed read does not count as corruption.
+    /// May wait for the disk.
     #[must_use]
     pub fn is_corrupt_throughout(self, offsets: Range<Offset>) -> bool {
         let held = self.segments.start()..self.segments.end();

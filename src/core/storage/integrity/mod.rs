@@ -1,6 +1,7 @@
 //! Finds and repairs corruption, in an open log or offline.
 //!
-//! Corruption costs only the batches that it touches, and their offsets are never assigned again.
+//! Corruption of flushed batches costs only those that it touches, and their offsets are never
+//! assigned again.
 
 pub(crate) mod corruption;
 pub(crate) mod index_check;

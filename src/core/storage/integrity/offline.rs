@@ -55,7 +55,7 @@ pub struct OfflineLogs {
     flushed: BTreeMap<TopicPartition, Offset>,
     clean_shutdown: bool,
     data_dir: PathBuf,
-    /// Emptied by the replay that precedes the first repair.
+    /// The contents of the write-ahead log. The replay before the first repair empties them.
     wal: Mutex<Contents>,
 }
 

@@ -1,8 +1,8 @@
 //! Replacing a hole with a peer's batches, or with a filler.
 //!
-//! The segment is copied to a temporary file, with the replacement in place of the hole, and renamed
-//! over the original. A crash leaves either version. Only the bytes that were appended during the
-//! copy are copied under the log's lock.
+//! The segment is copied to a temporary file, with the replacement in place of the hole, and
+//! renamed over the original. A crash leaves either version. Only the bytes that were appended
+//! during the copy are copied under the log's lock.
 
 use crate::batch::placeholder::filler;
 use crate::directory::gap_index;
@@ -39,7 +39,7 @@ pub struct RepairJob {
     deleted_upto: Offset,
     /// Where the replacement ends so far.
     written_upto: Offset,
-    /// For a filler at `written_upto`.
+    /// The leader epoch for a filler at `written_upto`.
     epoch: LeaderEpoch,
     /// The leader epochs of the replacement, with their first offsets.
     epochs: Vec<(LeaderEpoch, Offset)>,
@@ -55,7 +55,7 @@ pub struct RepairJob {
 
 impl Drop for RepairJob {
     fn drop(&mut self) {
-        // Already renamed, or else the next start removes it.
+        // An error is harmless: the file was renamed already, or the next start removes it.
         let _ = self.disk.remove_file(&self.path);
     }
 }
@@ -70,7 +70,8 @@ impl RepairJob {
         (!self.wanted.is_empty() && !is_full).then(|| self.wanted.clone())
     }
 
-    /// Adds a peer's batches from the wanted offsets. None at all means that no records remain there.
+    /// Adds a peer's batches from the wanted offsets. An empty slice means that no records remain
+    /// there.
     pub fn add(&mut self, batches: &[u8]) -> Result<(), Error> {
         if batches.is_empty() {
             self.wanted.start = self.wanted.end;
@@ -309,7 +310,8 @@ impl Editor<'_> {
             segment.files.distrust(&error.to_string());
         }
         self.dir.require_order(self.segments.replace(segment_index..segment_index + 1, segment))?;
-        // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
+        // The peer may have compacted aborted records away, and the rebuilt index then forgets
+        // them.
         self.tail.drop_before(upto);
         self.unsynced.note_names();
         self.dir.or_fail(self.dir.sync())

@@ -70,7 +70,7 @@ impl NewGapIndex {
 impl Drop for NewGapIndex {
     fn drop(&mut self) {
         if self.written.is_some() {
-            // Already renamed, or else the next start removes it.
+            // An error is harmless: the file was renamed already, or the next start removes it.
             let _ = self.disk.remove_file(&self.path);
         }
     }
@@ -190,7 +190,8 @@ impl Log {
         }
     }
 
-    /// Isolates the holes that a completed job found. They replace all that was known of its segment.
+    /// Isolates the holes that a completed job found. They replace all that was known of its
+    /// segment.
     ///
     /// # Errors
     /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
@@ -236,8 +237,9 @@ impl Log {
         self.editor().settle_corruption()
     }
 
-    /// Has what is derived from a scrubbed segment rebuilt where it is wrong. If the segment
-    /// `has_healed` by itself, all of it may lack the batches that could not be read.
+    /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong. If the
+    /// segment `has_healed`, which means that it reads correctly again, they may all lack the
+    /// batches that could not be read.
     fn check_derived(
         &mut self,
         segment_index: usize,
@@ -279,7 +281,8 @@ impl Log {
 }
 
 impl Editor<'_> {
-    /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its placeholder.
+    /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its
+    /// placeholder.
     pub(crate) fn isolate(
         &mut self,
         base: Offset,
@@ -324,7 +327,8 @@ impl Editor<'_> {
         }
         segment.size = segment.size.max(bytes.end);
         segment.length = segment.length.max(segment.size);
-        // Left to the next flush: a sync here could consume an error that a running flush must see.
+        // The sync is left to the next flush, because one here could consume an error that a
+        // running flush must see.
         segment.dirty = true;
         Ok(())
     }
@@ -367,7 +371,8 @@ impl Segments {
         seek().map_err(segment.io())
     }
 
-    /// The base offsets of the segments in which a read met a fault that it could not report.
+    /// The base offsets of the segments in which a read met a fault that it could not report. The
+    /// call clears their flags.
     pub fn take_suspect_segments(&self) -> Vec<Offset> {
         let suspect = self.iter().filter(|segment| {
             let files = &segment.files;

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - A data directory's pieces share one budget, and each reserves its memory before it is read.
-//! - A piece is given out only to a read that would have found the same.
+//! - A piece is used only by a read that would have found the same batches.
 
 use super::log::Log;
 use super::read::ReadPlan;
@@ -25,17 +25,17 @@ pub struct AheadPlan {
 #[derive(Debug)]
 pub struct Piece {
     bytes: Bytes,
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     next: Offset,
-    /// As in the plan.
+    /// Detects whether the segments have changed since the piece was planned.
     moves: MoveWatch,
     /// The reserved memory, which is released when the piece is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
 impl ReadPlan {
-    /// The piece from `next` on, no larger than this one; `None` when it does not lie on the disk alone, or
-    /// when too much was read ahead already.
+    /// Plans the piece from `next` on, with this read's size limit. `None` if the tail cache holds
+    /// it, nothing is left to read, or the read-ahead budget is spent.
     #[must_use]
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<AheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
@@ -46,7 +46,8 @@ impl ReadPlan {
         Some(AheadPlan { plan, permit })
     }
 
-    /// The batches of a piece, if this plan would read them too, or some of them and others.
+    /// The piece's batches, if they are within this plan's limits and the segments are unchanged.
+    /// The caller must check that the piece begins at this plan's offset.
     #[must_use]
     pub fn take(&self, piece: Piece) -> Option<Bytes> {
         let fits = piece.moves.agrees_with(&self.moves)
@@ -63,7 +64,8 @@ impl AheadPlan {
         self.plan.can_stream()
     }
 
-    /// Reads the piece, as [`ReadPlan::execute`] does. `None` if that fails: whoever asks will meet the same.
+    /// Reads the piece, as [`ReadPlan::execute`] does. `None` if that fails: the fetch itself then
+    /// meets the error and reports it.
     #[must_use]
     pub fn execute(self) -> Option<Piece> {
         let bytes = self.plan.execute().ok()?;

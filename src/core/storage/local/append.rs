@@ -31,7 +31,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes that count as a small batch, where the question is whether anything can be appended at all.
+/// The batch size that is assumed when checking whether the disk has space for any append.
 const SMALL_BATCH_BYTES: usize = 4 * 1024;
 
 /// How an append reaches its segment.
@@ -117,7 +117,8 @@ impl Log {
             return Err(AppendError::TooManyProducers);
         }
         let segment_bytes = self.config.segment_bytes as usize;
-        // A coordinator could only give up on what it decided, so its batch gets a segment that large.
+        // A coordinator cannot retry with a smaller batch, so its batch may exceed the segment
+        // size.
         if batch.len() > segment_bytes && origin != Origin::Coordinator {
             let bytes = batch.len();
             return Err(AppendError::LargerThanSegment { bytes, bytes_max: segment_bytes });
@@ -324,7 +325,7 @@ impl Log {
         Ok(())
     }
 
-    /// Puts `bytes` behind the last batch: into the stage if possible, or else into the file.
+    /// Puts `bytes` after the last batch: into the write stage if possible, or else into the file.
     fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
         let has_wal = self.wal().is_some();
         // With write caching, a record is acknowledged without a flush.
@@ -348,8 +349,9 @@ impl Log {
         written
     }
 
-    /// Leaves nothing queued that could overwrite the records of the directory's next log. What the
-    /// write-ahead log holds may stay: it is synced before that log opens.
+    /// Writes or discards the queued batches, so that they cannot overwrite the records of the next
+    /// log in this directory. Those in the write-ahead log may stay, because they are synced before
+    /// that log opens.
     pub(crate) fn leave_stage(&self) {
         let file = self.segments.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
@@ -513,7 +515,7 @@ impl RollPolicy<'_> {
 
     fn must_roll(&self, active: &Segment, first: &Planned, bytes: usize) -> bool {
         if active.size == 0 {
-            // Only a jump of two thousand million offsets asks for another empty segment.
+            // An empty segment is rolled only if the offsets jump beyond its 31-bit range.
             return first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX;
         }
         let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());

@@ -27,7 +27,8 @@ impl Log {
         (self.can_flush() && self.needs_flush()).then(|| self.start_sync())?
     }
 
-    /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
+    /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the
+    /// disk.
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
         let entry = self.can_flush().then(|| self.wal_entry())??;
         self.segments.active().dirty = false;
@@ -36,13 +37,15 @@ impl Log {
         Some(job)
     }
 
-    /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged since.
+    /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged
+    /// since.
     pub fn abandon_small_flush(&mut self, job: FlushJob) {
         self.unsynced.abandon_flush(job.bytes, job.epochs.is_some());
         self.segments.active().dirty = true;
     }
 
-    /// How far the flush in flight will count. A truncation lowers that.
+    /// The offset up to which the flush in flight will make the log durable. A truncation lowers
+    /// that.
     pub fn flush_in_flight(&self) -> Option<Offset> {
         self.unsynced.in_flight()
     }
@@ -138,7 +141,8 @@ impl Log {
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {
-            // A missing file fails before the fsync, whose own errors are final even on a full disk.
+            // A missing file fails before the fsync, whose own errors are final even on a full
+            // disk.
             let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.needs_replay(&error);
             self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
@@ -242,7 +246,7 @@ impl Log {
         }
     }
 
-    /// Withdraws the promise for offsets below `start`, before they are deleted.
+    /// Raises the log start in `durable-offsets`, before the offsets below it are deleted.
     pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
         let first_base = self.segments[self.segments.index_of(start)].base();
         self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))

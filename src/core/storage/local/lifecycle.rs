@@ -27,10 +27,10 @@ pub struct CheckpointJob {
 }
 
 impl CheckpointJob {
-    /// Writes the files; that of the epochs durably.
+    /// Writes both files. Only the leader epoch checkpoint is synced.
     ///
     /// # Errors
-    /// Those of the disk. Give them to the log.
+    /// I/O errors, which the caller must pass to `Log::finish_checkpoint`.
     pub fn run(&self) -> io::Result<()> {
         if let Some(bytes) = &self.resume
             && let Err(error) = resume::write(&*self.disk, &self.dir, bytes)
@@ -103,7 +103,8 @@ impl Log {
     /// Takes note of a checkpoint that ended. The recovery point may have moved.
     ///
     /// # Errors
-    /// `result`'s: the file is as it was then, or as it should be, and will be written again.
+    /// The error in `result`. The epochs' file then has its old or its new content, and will be
+    /// written again.
     pub fn finish_checkpoint(
         &mut self,
         job: &CheckpointJob,
@@ -138,11 +139,13 @@ impl Log {
     }
 
     /// Flushes, and writes everything that makes the next open quick. Gives the log end offset,
-    /// which is then also the flushed offset. Finish a flush or a checkpoint that is under way first.
+    /// which is then also the flushed offset. Finish a flush or a checkpoint that is under way
+    /// first.
     ///
     /// # Errors
     /// Those of the disk, and [`Error::Failed`] for a log that failed before, or is still being
-    /// flushed: it must be scanned at the next open, so leave no clean mark.
+    /// flushed: it must be scanned at the next open, so the caller must not write the clean
+    /// shutdown marker.
     pub fn close(mut self) -> Result<Offset, Error> {
         self.dir.check_failure()?;
         if self.is_flushing() {

@@ -28,7 +28,7 @@ use std::sync::Arc;
 pub struct Log {
     pub(crate) dir: LogDir,
     pub(crate) config: LogConfig,
-    /// `None` without a write-ahead log.
+    /// The log's state in the write-ahead log, or `None` if it uses none.
     pub(crate) member: Option<Arc<Member>>,
 
     // What appends and flushes change.
@@ -54,7 +54,7 @@ pub struct Log {
 }
 
 impl Drop for Log {
-    /// Reads that were planned and not executed must not open what may soon lie under these names.
+    /// Invalidates planned reads, because another log may soon have files with the same names.
     fn drop(&mut self) {
         self.moves.announce();
         self.leave_stage();
@@ -150,8 +150,8 @@ impl Log {
         if self.dir.has_peers { self.epochs_with_records() } else { Vec::new() }
     }
 
-    /// How far a high watermark from before the start still applies. An older copy of the log can
-    /// hold records below it that were never committed.
+    /// How far a high watermark that was stored before the node restarted still applies. An older
+    /// copy of the log can hold records below it that were never committed.
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
         self.departs_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }
@@ -161,7 +161,8 @@ impl Log {
         self.epochs.between(self.segments.start(), self.segments.end())
     }
 
-    /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
+    /// Expires idempotency keys. Returns how many are left, and whether new ones were being
+    /// refused.
     pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
         let keys = &mut self.producers.keys;
         let count_max = self.dir.shared.keys_max();
@@ -181,6 +182,7 @@ impl Log {
         }
     }
 
+    /// The log's directory handle, with its failure state and what it shares with other logs.
     pub fn home(&self) -> &LogDir {
         &self.dir
     }

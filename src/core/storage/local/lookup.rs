@@ -49,8 +49,9 @@ impl TimeLookup<'_> {
             if segment.size == 0 || segment.max()?.timestamp < target {
                 continue;
             }
-            // Before this batch every record is older than the target. An entry for the target
-            // itself would not do: a flipped bit can move it to a later batch of that timestamp.
+            // Before this batch every record is older than the target. An entry with exactly the
+            // target timestamp is not used, because a flipped bit can move it to a later batch of
+            // that timestamp.
             let entry = segment.time_entry(|entry| entry.timestamp < target)?;
             let start = entry.map_or(0, |(_, position)| position);
             let fits = |batch: &BatchHeader, time| !batch.is_control() && time >= target;
@@ -77,7 +78,8 @@ impl TimeLookup<'_> {
             }
             let mut max = segment.max()?.timestamp;
             if segment.base() < self.segments.start() {
-                // The largest may lie below the log start: look at what is left.
+                // The largest timestamp may lie below the log start, so the remaining records are
+                // read.
                 max = self.max_from_start(segment, upto)?;
             } else if segment.max()?.offset >= upto {
                 max = segment.max_before(upto)?.timestamp;

@@ -1,7 +1,7 @@
 //! The log of one replica, like Kafka's `UnifiedLog`, with one module for each operation.
 //!
-//! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so slow
-//! work is returned as a plan or a job that runs without it.
+//! Start with `log`, then read `append`, `flushing` and `read`. The caller holds the log's lock, so
+//! slow work is returned as a plan or a job that runs without it.
 
 pub(crate) mod ahead;
 pub(crate) mod append;

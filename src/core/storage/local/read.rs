@@ -49,10 +49,10 @@ struct View {
 enum Source {
     Cached(Batches),
     Disk {
-        /// At most two: when the first has nothing left behind the offset, the second begins behind
-        /// it.
+        /// At most two segments. The second is read if the first has no batch at or after the
+        /// offset.
         views: Vec<View>,
-        /// The leader epochs from there on, with their starts.
+        /// The leader epochs from the read's offset on, with their starts.
         epochs: Vec<(LeaderEpoch, Offset)>,
         /// Whether compaction has passed the offset, and so may have left empty batches after it.
         is_compacted: bool,
@@ -103,7 +103,8 @@ pub struct ReadPlan {
     has_peers: bool,
 }
 
-/// Read at a time while looking for the batch that holds the offset: an index entry is seldom further away.
+/// The bytes that are read at a time while looking for the batch that holds an offset. It is seldom
+/// further than this from its index entry.
 const LOOK_BYTES: usize = 8 * 1024;
 
 /// Copying a smaller batch in vain costs less than the further reads that would avoid it.
@@ -186,7 +187,8 @@ impl Log {
         Ok(found)
     }
 
-    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds them.
+    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds
+    /// them.
     pub fn read_cached(
         &self,
         from: Offset,
@@ -201,7 +203,8 @@ impl Log {
 }
 
 impl ReadPlan {
-    /// The same read, from an offset further on; `None` when that is beyond all that was planned for.
+    /// The same read, from an offset further on; `None` when that is beyond all that was planned
+    /// for.
     #[must_use]
     pub fn read_on(&self, log: &Log, from: Offset) -> Option<Self> {
         if from >= self.upto {
@@ -215,8 +218,8 @@ impl ReadPlan {
         self.limit = Some(Arc::clone(limit));
     }
 
-    /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its size
-    /// is the error.
+    /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its
+    /// size is the error.
     pub fn execute_within<T>(
         &mut self,
         allowed: usize,
@@ -440,8 +443,9 @@ impl ReadPlan {
     }
 }
 
-/// As [`DiskFile::read_at`], where a batch of `first_bytes` begins. Batches that take much of the buffer are read
-/// one by one, each with the next header, so that one that does not fit is not copied in part.
+/// As [`DiskFile::read_at`], where a batch of `first_bytes` begins. Batches that take much of the
+/// buffer are read one by one, each with the next header, so that one that does not fit is not
+/// copied in part.
 fn read_fitting(
     file: &dyn DiskFile,
     buffer: &mut [u8],
@@ -488,7 +492,7 @@ fn join(chunks: &[Bytes]) -> Bytes {
     }
 }
 
-/// A piece of a file, read once and again only when it does not reach.
+/// A buffered range of a file, which is read again only when it lacks the requested bytes.
 struct Window<'a> {
     file: &'a dyn DiskFile,
     end: u64,

@@ -24,7 +24,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-/// Bytes before a producer snapshot that are looked through to fill the producers' windows again.
+/// The bytes before a producer snapshot that are scanned to restore each producer's recent batches.
 const PRODUCER_WINDOW_SCAN_BYTES: u64 = 1024 * 1024;
 
 /// The state that a log derives from its batches: producers, and the transaction indexes.
@@ -65,7 +65,7 @@ impl Derived<'_> {
         Ok(())
     }
 
-    /// Makes the producers what they were at the log end. Snapshots beyond go.
+    /// Rebuilds producer state as of the log end, and removes the snapshots beyond it.
     pub(crate) fn rebuild_producers(&mut self) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > self.segments.end())?;
         self.replay(None)
@@ -80,7 +80,8 @@ impl Derived<'_> {
     ) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > from)?;
         if self.txn_basis.has_checksums() {
-            // New checksums end an owed rebuild, so outdated snapshots must be gone before.
+            // New checksums mark the rebuild as done, so the outdated snapshots must be durably
+            // gone first.
             self.dir.sync()?;
         }
         self.replay(Some(segment_index))?;
@@ -88,7 +89,8 @@ impl Derived<'_> {
         Ok(())
     }
 
-    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `segment_index`.
+    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at
+    /// `segment_index`.
     pub(crate) fn resume_producers_and_aborted(
         &mut self,
         segment_index: usize,
@@ -113,7 +115,7 @@ impl Derived<'_> {
         let first = self.segments.front().map_or(self.segments.start(), Segment::base);
         *self.producers = Producers::default();
         let mut from = first;
-        // What lies between an older one and the first segment is gone: the state would be wrong.
+        // A snapshot below the first segment is unusable, because the batches after it are gone.
         let usable = self.dir.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
         for offset in usable.rev() {
             let path = path_of(self.dir, offset, FileKind::Snapshot);
@@ -139,10 +141,10 @@ impl Derived<'_> {
         self.close_compacted_transactions(first..from)
     }
 
-    /// A snapshot can show a transaction as open whose batches and marker compaction has removed since.
-    /// `skipped` is the range that the snapshot stood in for.
+    /// A snapshot can show a transaction as open whose batches and marker compaction has removed
+    /// since. `skipped` is the range that the snapshot stood in for.
     fn close_compacted_transactions(&mut self, skipped: Range<Offset>) -> Result<(), Error> {
-        // One that began before the first segment can cost a scan of the whole log.
+        // A transaction that began before the first segment can cost a scan of the whole log.
         let lowest = if self.is_compacted { Offset::ZERO } else { skipped.start };
         for (start, id) in self.producers.open_within(lowest..skipped.end) {
             let surviving = self.segments.surviving_start(id, start)?;
@@ -173,8 +175,8 @@ impl Derived<'_> {
         })
     }
 
-    /// Replays a segment from a position and its offset on. With `earlier`, the aborted transactions
-    /// before that, it also writes the transaction index.
+    /// Replays a segment from a position and its offset on. With `earlier`, the aborted
+    /// transactions before that, it also writes the transaction index.
     fn replay_from(
         &mut self,
         segment_index: usize,
@@ -194,7 +196,8 @@ impl Derived<'_> {
                     if !hole.offsets.is_empty() {
                         self.producers.note_hole(hole.offsets.end);
                         self.producers.note_start(self.segments.start());
-                        // Their transactions are unknown now, so they would pass for committed.
+                        // Cached batches of the hole are dropped: their transactions are unknown
+                        // now, so they would pass for committed.
                         self.tail.drop_before(hole.offsets.end);
                         if !hole.has_placeholder {
                             segment.files.needs_scrub.store(true, Ordering::Relaxed);
@@ -205,7 +208,8 @@ impl Derived<'_> {
             };
             let start = self.segments.start();
             if is_filler(&header) && header.base_offset < start {
-                // Like a deleted hole, it may stand for markers and for the last batches of producers.
+                // Like a deleted hole, it may stand for markers and for the last batches of
+                // producers.
                 self.producers.note_hole(header.next_offset().min(start));
                 self.producers.note_start(start);
             }
@@ -277,7 +281,7 @@ impl Producers {
         let mut marker = None;
         if header.is_control() {
             let batch = walker.bytes(position, header.total_bytes())?;
-            // One that cannot be read was no marker when it was appended either.
+            // An unreadable control record did not count as a marker when it was appended either.
             marker = records::marker(header, batch).ok().flatten();
         }
         Ok(self.apply(header, marker, now).filter(|done| done.aborted).as_ref().map(aborted))
@@ -285,7 +289,8 @@ impl Producers {
 }
 
 impl Segments {
-    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
+    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no
+    /// batch is left.
     fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
         let first = self.index_of(start);
         let mut next = self.get(first).map_or(start, Segment::base).max(start);

@@ -9,10 +9,12 @@ use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter, scan_re
 use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
 use purlin_base::types::{LeaderEpoch, Offset};
 
-/// Full segments that one restore request may amount to. A larger one is refused, and sent in parts.
+/// The most segments that one restore request may fill. A larger request is refused, and has to be
+/// sent in parts.
 const SEGMENTS_PER_REQUEST: usize = 16;
 
-/// Valid batches with contiguous offsets. Checking decompresses them, so it needs no lock.
+/// Valid batches with contiguous offsets. They are checked without the log's lock, because that
+/// decompresses them.
 #[derive(Debug)]
 pub struct RestoredBatches {
     bytes: BytesMut,
@@ -23,7 +25,7 @@ pub struct RestoredBatches {
 }
 
 impl RestoredBatches {
-    /// Checks at least one batch.
+    /// Validates a backup's batches, of which there must be at least one.
     pub fn check(bytes: &[u8]) -> Result<Self, AppendError> {
         Self::new(bytes.into(), false)
     }

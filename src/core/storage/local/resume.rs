@@ -41,7 +41,7 @@ struct Content {
     last_batch: (u64, u32, LeaderEpoch),
     /// The largest timestamp so far, and the last offset of its batch.
     max: (TimestampMs, Offset),
-    /// Of the offset and the time index: the number of entries, and the offset of the last.
+    /// For the offset index and the time index: the number of entries, and the offset of the last.
     indexes: [(u64, Option<Offset>); 2],
     aborted_crc: u32,
     producers: Stored,
@@ -85,7 +85,8 @@ fn aborted_before(
 impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
     pub(crate) fn next_resume(&mut self) -> Option<Vec<u8>> {
-        // The file holds every idempotency key, and should cost less than the records that it covers.
+        // The file holds every idempotency key, and should cost less than the records that it
+        // covers.
         let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
         let interval = self.wal()?.bounds.resume_interval_bytes.max(key_bytes);
         self.derived().note_txn_indexes();

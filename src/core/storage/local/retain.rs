@@ -23,7 +23,7 @@ impl Log {
     /// what the log start checkpoint says, or the first segment that is left.
     ///
     /// # Errors
-    /// Those of the disk, which fail the log.
+    /// I/O errors. A failed removal of a segment fails the log, unless descriptors ran out.
     pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<Removed>, Error> {
         self.dir.check_failure()?;
         let offset = offset.min(self.segments.end());
@@ -41,8 +41,8 @@ impl Log {
         Retainer { segments, corruption, ages, config, clock, now, high_watermark, pauses: None }
     }
 
-    /// Removes the segments below the log start, and forgets producers that were not heard for long.
-    /// Also rebuilds the indexes that reads found corrupt.
+    /// Removes the segments below the log start, and forgets producers that were not heard for
+    /// long. Also rebuilds the indexes that reads found corrupt.
     ///
     /// # Errors
     /// Those of the disk; a failed removal fails the log.
@@ -98,13 +98,13 @@ pub struct Retainer<'a> {
 }
 
 impl<'a> Retainer<'a> {
-    /// Leaves the time of these pauses out of the age at which records are deleted.
+    /// Excludes the duration of these pauses from the age of records.
     #[must_use]
     pub fn with_pauses(self, pauses: &'a PartitionPauses) -> Self {
         Self { pauses: Some(pauses), ..self }
     }
 
-    /// For `retention.ms` and `retention.bytes`.
+    /// The log start that `retention.ms` and `retention.bytes` call for.
     pub fn start(&self) -> Result<Offset, Error> {
         let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
         if self.config.delete { self.start_within(limit) } else { Ok(self.segments.start()) }
@@ -114,8 +114,8 @@ impl<'a> Retainer<'a> {
         Ok(self.start_after(self.segments_too_old(limit.ms, false)?, limit))
     }
 
-    /// For a limit that only moves records to another tier. Neither future timestamps nor pauses
-    /// delay that.
+    /// The local log start for a limit that only moves records to another tier. Neither future
+    /// timestamps nor pauses delay that.
     pub fn local_start_within(&self, limit: Retention) -> Result<Offset, Error> {
         Ok(self.start_after(self.segments_too_old(limit.ms, true)?, limit))
     }
@@ -150,7 +150,8 @@ impl<'a> Retainer<'a> {
                 let later = self.segments.end_of(segment_index)..self.high_watermark;
                 newest = self.ages.appended(self.clock, now, newest, later);
             }
-            // Without timestamps, the time since the segment was made or the log was opened.
+            // Without a usable timestamp, the age counts from when the segment was created or
+            // loaded.
             let is_usable = newest > TimestampMs::NONE && !(only_moves && newest > now);
             let newest = if is_usable {
                 newest
@@ -188,8 +189,8 @@ impl<'a> Retainer<'a> {
 }
 
 impl Editor<'_> {
-    /// Removes segments at the front, and their producer snapshots. Without file descriptors, the rest
-    /// is left to the next retention run.
+    /// Removes segments at the front, and their producer snapshots. Without file descriptors, the
+    /// rest is left to the next retention run.
     fn remove_front(&mut self, count: usize) -> Result<Vec<Removed>, Error> {
         let mut removed = Vec::new();
         match self.remove_front_into(count, &mut removed) {
@@ -224,7 +225,7 @@ impl Editor<'_> {
 }
 
 impl Segments {
-    /// Segments at the front that end at or before `start`; the last is kept.
+    /// The number of segments at the front that end at or before `start`, never counting the last.
     fn segments_below(&self, start: Offset) -> usize {
         let last = self.len().saturating_sub(1);
         (0..last).take_while(|segment_index| self.end_of(*segment_index) <= start).count()

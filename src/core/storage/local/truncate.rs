@@ -24,8 +24,8 @@ impl Log {
     /// the end only trims the epochs; one below the log start resets the log to it. The change is
     /// durable on return.
     ///
-    /// If the recovery point checkpoint on disk says more than [`Self::flushed_offset`] does now,
-    /// write it again before the next append.
+    /// If the recovery point checkpoint on disk says more than `recovery_point` does now, write it
+    /// again before the next append.
     ///
     /// # Errors
     /// Those of the disk, which fail the log.
@@ -101,7 +101,7 @@ impl Log {
             self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_corruption());
         self.dir.or_fail(reset)?;
         self.record_flushed();
-        // Without its entry, a start would take the offsets below for lost.
+        // Without its entry in `durable-offsets`, recovery would take the offsets below for lost.
         let recorded = self.dir.shared.durable.sync_if_dirty();
         self.dir.or_fail(recorded)?;
         Ok(())
@@ -125,8 +125,8 @@ impl Log {
             true => Ok(()),
             false => replace_small(&*log.dir.disk, &path, snapshot).map_err(Error::io(&path)),
         };
-        // There is a segment to come back to at every moment: the fresh one is durable before the
-        // others go.
+        // The directory must hold a segment at every moment, so the new one is durable before the
+        // others are removed.
         if first == Some(offset) {
             save_snapshot(self)?;
             self.segments.delete_back_to(1, &mut self.unsynced)?;
@@ -193,7 +193,8 @@ fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
 }
 
 impl Segments {
-    /// The size of the segment at `segment_index`, and the log end offset, after truncating to `offset`.
+    /// The size of the segment at `segment_index`, and the log end offset, after truncating to
+    /// `offset`.
     fn truncation_point(
         &self,
         segment_index: usize,
@@ -203,8 +204,8 @@ impl Segments {
     ) -> Result<(u64, Offset), Error> {
         let segment = &self[segment_index];
         Ok(match self.item_at(segment_index, offset, ledger)? {
-            // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
-            // records would be passed over.
+            // Compaction leaves gaps. Above the compacted offset, the log must end with its last
+            // remaining batch, or the follower would skip records.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
                 (position, end_before(segment, position)?.max(compacted).min(offset))
             }
@@ -222,8 +223,8 @@ impl Segments {
         if before == segment_index {
             return Ok(segment_index);
         }
-        // Only the next segment shows that this one has lost its end, so that one stays, empty.
-        // An append behind the loss would make it look like a gap from compaction.
+        // Only the next segment shows that this one has lost its end, so that one stays, empty. An
+        // append after the loss would make it look like a gap from compaction.
         Ok(match self.item_at(before, offset.plus(-1), ledger)? {
             Some(Item::Hole(hole)) if !hole.has_placeholder => segment_index,
             _ => before,

@@ -7,7 +7,8 @@
 //! Kafka's format has no checksum, and a lost entry turns aborted records into committed ones. So
 //! an open segment keeps the CRC-32C of the entries that it wrote, and every read is checked.
 //! `txnindex-checksums` carries it over a restart, in a row of base offset, segment size and CRC.
-//! An index without a matching row is rebuilt, so a row for no size records that a rebuild is owed.
+//! An index without a matching row is rebuilt, so a row with an impossible size records that a
+//! rebuild is pending.
 
 use super::rebuild::Derived;
 use crate::checkpoint::{encode_rows, parse_rows};
@@ -26,7 +27,7 @@ use std::io;
 use std::sync::Arc;
 
 pub(crate) const CHECKSUMS_FILE: &str = "txnindex-checksums";
-/// No segment has this size.
+/// The size in a checksum row that marks a pending rebuild. No segment has this size.
 pub(crate) const OWED: u64 = u64::MAX;
 
 /// Bytes of an entry.
@@ -88,7 +89,8 @@ pub(crate) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransact
     }
 }
 
-/// The entries of an open segment. `None` if they fail their check: a rebuild is then owed.
+/// The entries of an open segment. `None` if they fail their check: the index is then marked for a
+/// rebuild.
 pub(crate) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
     if Mutant::TxnIndexTrusted.is_active() {
         return stored(segment);
@@ -177,7 +179,8 @@ impl TxnBasis {
 }
 
 impl Derived<'_> {
-    /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
+    /// Must be called before a snapshot, which has to show that transaction indexes exist even
+    /// after their producers have expired.
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
@@ -203,8 +206,9 @@ impl Derived<'_> {
         Ok(())
     }
 
-    /// Records, durably, that producer state and transaction indexes from the segment at `segment_index` on
-    /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
+    /// Records, durably, that producer state and transaction indexes from the segment at
+    /// `segment_index` on are about to be out of date. A start rebuilds them, unless new checksums
+    /// are recorded first.
     pub(crate) fn owe_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
         if !self.dir.has_full_layout() {
             return Ok(());
@@ -239,7 +243,8 @@ impl Derived<'_> {
         }
         let text = self.segments.txn_checksums_text();
         let crc = Some(crc32c::crc32c(text.as_bytes()));
-        // Not truncated first: a start that finds it malformed reads the whole log.
+        // The file is not truncated first, because a start that finds it malformed reads the whole
+        // log.
         let written = self.dir.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
             file.write_all_at(text.as_bytes(), 0)?;
             file.set_len(text.len() as u64).map(|()| file)

@@ -13,7 +13,7 @@ use purlin_base::types::{LeaderEpoch, Offset};
 pub(crate) struct UnverifiedBatch {
     pub(crate) segment: Offset,
     pub(crate) hole: Hole,
-    /// A crash before its first flush explains it.
+    /// Whether a crash before the batch's first flush explains it.
     pub(crate) is_torn: bool,
 }
 
@@ -38,7 +38,7 @@ struct Pending {
 
 enum InferredEpoch {
     Certain(LeaderEpoch),
-    /// With the best guess.
+    /// The evidence conflicts. This is the best guess.
     Contradicted(LeaderEpoch),
     /// The only batch of an epoch that `epoch-starts` lacks.
     Unrecorded,
@@ -52,7 +52,7 @@ pub(crate) struct EpochReader {
     durable: Option<Durable>,
     starts: Starts,
     disputed: Disputed,
-    /// The offset from which peers can supply batches.
+    /// The offset from which peers can supply batches, or `None` without peers.
     repairable: Option<Offset>,
     /// The base offset of the last segment.
     last_segment: Offset,
@@ -158,7 +158,8 @@ impl EpochReader {
     }
 
     /// Whether another epoch is recorded for this batch, as in an older copy of its segment, whose
-    /// truncated batches confirm each other. A leader finds those only at the end of the log.
+    /// truncated batches confirm each other. A leader detects such divergence only at the end of
+    /// the log, so the last segment is exempt.
     fn is_superseded(&self, batch: &Pending, epoch: LeaderEpoch) -> bool {
         // `epoch-starts` may lack entries, so an older epoch there proves nothing.
         let has_newer =

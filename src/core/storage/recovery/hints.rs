@@ -10,7 +10,8 @@ pub enum Redundancy {
     /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
     #[default]
     Unknown,
-    /// A partition's only replica. Recovery keeps every intact batch that may have been acknowledged.
+    /// A partition's only replica. Recovery keeps every intact batch that may have been
+    /// acknowledged.
     Sole,
     /// A replica with peers, which hold every acknowledged record that it truncates.
     Replicated,
@@ -25,7 +26,7 @@ pub struct OpenHints {
     pub flushed_checkpoint: Option<Offset>,
     /// From the log start offset checkpoint of the data directory.
     pub log_start_checkpoint: Option<Offset>,
-    /// Whether the node said that it stopped in good order, with every log closed.
+    /// Whether the node shut down cleanly, with every log closed.
     pub clean_shutdown: bool,
     /// What the logs of a data directory share; a private one with the basic layout when missing.
     pub shared: Option<Arc<Shared>>,
@@ -36,16 +37,16 @@ pub struct OpenHints {
 /// What opening a log found and did.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
-    /// Bytes of batches that were read and checked.
+    /// Bytes of intact batches that were read and checked.
     pub scanned_bytes: u64,
-    /// Bytes that were truncated, because they were not a whole, intact batch.
+    /// Bytes that were truncated: a torn or corrupt batch, and everything after it.
     pub truncated_bytes: u64,
     /// Segments that were removed, because they lay after the truncation point.
     pub removed_segments: usize,
-    /// Index, epoch and producer files that were rebuilt from batches.
+    /// Index and leader epoch files that were rebuilt from batches.
     pub rebuilt_files: usize,
-    /// Corrupt batches below the flushed checkpoint that have intact ones after them.
-    /// They are kept, and reading them gives an error.
+    /// Corrupt ranges of durable records, each of one or more batches, that have intact batches
+    /// after them. They are kept, and reading them gives an error.
     pub corrupt_batches: usize,
     /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
     /// Also set when that checkpoint is missing and whole segments had to go. A replica of which

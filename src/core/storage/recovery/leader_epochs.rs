@@ -1,5 +1,6 @@
-//! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a checksum,
-//! so both are checked against `durable-offsets` and `epoch-starts`, and against each other.
+//! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a
+//! checksum, so both are checked against `durable-offsets` and `epoch-starts`, and against each
+//! other.
 
 use super::epoch_reader::{Disputed, EpochReader};
 use super::open::Recovery;
@@ -14,7 +15,8 @@ use crate::state::epochs::{self, Epochs};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset};
 
-/// Newest rows of an unverified leader epoch checkpoint that are compared with the batches.
+/// The number of newest rows of an unverified leader epoch checkpoint that are compared with the
+/// batches.
 const EPOCH_ROWS_CHECKED_MAX: usize = 16;
 
 impl Recovery {
@@ -82,7 +84,7 @@ impl Recovery {
                 reader.observe(segment.base(), &item);
                 match item {
                     Item::Batch { .. } => {}
-                    // It may hide the start of an epoch, so an election has to know of it.
+                    // A hole may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
                         if self.log.dir.key.is_none() || from >= hole.offsets.end.min(known_from) {
@@ -123,8 +125,8 @@ impl Recovery {
     }
 
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
-    /// epoch is proven by the recorded start of the very next one. After a skipped number it is not,
-    /// because that epoch may have lost both its batches and its entry.
+    /// epoch is proven by the recorded start of the very next one. After a skipped number it is
+    /// not, because that epoch may have lost both its batches and its entry.
     pub(crate) fn prove_epochs(&mut self, starts: &Starts) {
         let log = &mut self.log;
         let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
@@ -152,7 +154,8 @@ impl Recovery {
         Ok(reader.against(self.disputed.clone()))
     }
 
-    /// The offset from which the log may hold other records than were flushed, as an older copy does.
+    /// The offset from which the log may hold other records than were flushed, as an older copy
+    /// does.
     pub(crate) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
         let log_start = self.log.segments.start();
         let log_end = self.log.segments.end();
@@ -206,7 +209,8 @@ impl Segments {
             if agrees(&header) {
                 continue;
             }
-            // A single batch with an epoch from nowhere is itself what is corrupt.
+            // If a single batch has an epoch that no row names, the batch is corrupt and not the
+            // file.
             let is_stray = rows.iter().all(|row| row.0 != header.leader_epoch)
                 && segment.locate(header.next_offset())?.is_some_and(|(_, next)| agrees(&next));
             if !is_stray {

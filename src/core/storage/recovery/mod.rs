@@ -1,6 +1,7 @@
 //! Opens a log after a clean stop or a crash. Start with `open`.
 //!
-//! Recovery reads and plans before it changes a batch, and records a loss before it removes the bytes.
+//! Recovery reads and plans before it truncates anything, and records a loss before it removes the
+//! bytes.
 
 pub(crate) mod epoch_reader;
 pub(crate) mod hints;

@@ -18,7 +18,8 @@
 //! topic's. The metadata of that time has no record of elections that lost records, either.
 //!
 //! Invariant: a log from below version 3 has the mark from before its directory leaves that version
-//! until its entry is durable. A mark lies in the log's directory, so it outlasts any crash or delay.
+//! until its entry is durable. A mark lies in the log's directory, so it outlasts any crash or
+//! delay.
 
 use crate::checkpoint::MetaProperties;
 use crate::directory::log_dir::LogDir;
@@ -31,7 +32,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// An empty file.
+/// The name of the empty file that marks such a log.
 pub(crate) const MARK: &str = "predates-durable-offsets";
 
 /// The first version whose logs have entries in `durable-offsets`.

@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Endings of files that an earlier process did not finish with.
+/// The suffixes of temporary files that an earlier process may have left.
 const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
@@ -171,13 +171,14 @@ impl Recovery {
         self.log.segments.active().load_for_writing()?;
         self.remove_stray_snapshots()?;
         let Self { mut log, hints, mut report, .. } = self;
-        // All that a new log needs is made first and synced last: file systems make what was changed
-        // before a sync durable with it, and the next one then has nothing to wait for.
+        // A new log's files are all created before the first sync. File systems commit earlier
+        // changes along with a sync, so the later syncs have nothing to wait for.
         if let Some(id) = unwritten_id {
             checkpoint::write_topic_id(&*log.dir.disk, &log.dir, id)?;
         }
         log.flush_now()?;
-        // Its name may be new although it is there: an earlier attempt may have ended half-way.
+        // An existing directory's name may not be durable yet, if an earlier attempt ended
+        // half-way.
         if is_new || (log.segments.end() == Offset::ZERO && !hints.clean_shutdown) {
             log.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
         }
@@ -185,8 +186,8 @@ impl Recovery {
         for mark in marks {
             log.dir.disk.remove_file(&mark).map_err(Error::io(&mark))?;
         }
-        // Otherwise the recovery point would go back, and what lies above it could be lost
-        // unnoticed.
+        // Without a checkpoint now, the recovery point would go back, and what lies above it could
+        // be lost unnoticed.
         unless_full(log.checkpoint())?;
         log.editor().settle_corruption()?;
         log.record_flushed();
@@ -210,8 +211,8 @@ impl Recovery {
         Ok((log, report))
     }
 
-    /// Whether the directory is of the topic that is wanted. Gives the topic's id if it has to be
-    /// written.
+    /// Checks that the directory belongs to the expected topic. Returns the topic's id if it has to
+    /// be written.
     fn check_identity(&self) -> Result<Option<TopicId>, Error> {
         let Some(wanted) = self.hints.topic_id else {
             return Ok(None);
@@ -222,7 +223,8 @@ impl Recovery {
                 path: self.log.dir.join(checkpoint::PARTITION_METADATA),
                 what: format!("topic id {found} is there, {wanted} was expected"),
             }),
-            // Missing, or torn by a crash while it was new: the metadata knows.
+            // The file is missing, or was torn by a crash while it was new, so the id from the
+            // cluster's metadata is written.
             Ok(None) | Err(Error::Malformed { .. }) => Ok(Some(wanted)),
             Err(error) => Err(error),
         }

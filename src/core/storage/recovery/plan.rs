@@ -22,7 +22,7 @@ const SECTOR_BYTES: u64 = 512;
 /// What is known from outside the segments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Evidence {
-    /// Everything below was durable.
+    /// The offset below which everything was durable.
     pub(crate) flushed: Option<Offset>,
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
@@ -67,7 +67,7 @@ pub(crate) enum Action {
     Trim,
     /// Durable records are corrupt: a placeholder keeps their offsets until they are repaired.
     Isolate,
-    /// They may never have been durable, and there is no peer to ask: let readers skip them.
+    /// The records may never have been durable, and no peer can supply them: let readers skip them.
     Skip(CorruptionKind),
     /// End the log here.
     Truncate,
@@ -132,7 +132,7 @@ impl RecoveryScan {
         Ok(())
     }
 
-    /// Counts batches that were read as holes after all.
+    /// Reclassifies intact batches as holes, because their leader epoch is unverified.
     pub(crate) fn add_unverified(&mut self, unverified: Vec<UnverifiedBatch>) {
         for UnverifiedBatch { segment, hole, is_torn } in unverified.into_iter().rev() {
             if hole.offsets.end == self.intact_end {
@@ -190,7 +190,8 @@ impl RecoveryScan {
         } else if finding.shape != Shape::Torn {
             Action::Skip(CorruptionKind::Corrupt)
         } else if evidence.is_current {
-            // Unacknowledged. Keeping later batches would break their producers' order.
+            // The hole was never acknowledged. Keeping later batches would break their producers'
+            // order.
             Action::Truncate
         } else {
             Action::Skip(CorruptionKind::Suspect)
@@ -204,7 +205,7 @@ fn shape_of(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<
         return Ok(Shape::Altered(hole.offsets.end.since(hole.offsets.start)));
     }
     if walker.is_unindexed(hole) {
-        // A power loss can keep a batch and take its row.
+        // A power loss can keep a batch and lose its row in the gap index.
         return Ok(Shape::Torn);
     }
     let start = hole.bytes.start;

@@ -1,9 +1,9 @@
 //! Recovery: scans the segments from the recovery point on, then carries out the scan's plan.
 //!
-//! No batch is touched before all of them have been read. A loss is recorded, and its bytes are
-//! quarantined, before anything is removed. Indexes, epochs, producers and aborted transactions are
-//! rebuilt from the intact batches. After a clean stop only the end of the log is read, and after a
-//! crash only what follows the recovery checkpoint.
+//! The scan reads all its segments before any of their batches is changed. A loss is recorded, and
+//! its bytes are quarantined, before anything is removed. Indexes, epochs, producers and aborted
+//! transactions are rebuilt from the intact batches. After a clean stop only the end of the log is
+//! read, and after a crash only what follows the recovery checkpoint.
 
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
@@ -235,7 +235,7 @@ impl Recovery {
             // The failed sync may have been that of a truncation.
             file.set_len(segment.size).map_err(segment.io())?;
             if segment.files.bad_blocks.overlaps(&(from..segment.size)) {
-                // Its repair rewrites the file.
+                // The repair of the bad blocks rewrites the file anyway.
                 continue;
             }
             let copied = copy_range(&*file, from..segment.size, &*file, from);

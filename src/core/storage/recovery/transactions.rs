@@ -1,4 +1,5 @@
-//! Transaction indexes at a start: which are vouched for by their checksums, and which are rebuilt.
+//! Checks the transaction indexes against their checksums when a log opens, to find those that must
+//! be rebuilt.
 
 use super::open::Recovery;
 use crate::checkpoint::encode_rows;
@@ -14,7 +15,8 @@ impl Recovery {
         let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
         self.log.txn_basis.note_checksums(bytes.as_deref());
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
-            // A bad block may not be writable either.
+            // The file is replaced and not overwritten, because a bad block may not be writable
+            // either.
             let path = self.log.dir.join(CHECKSUMS_FILE);
             let owed =
                 encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
@@ -44,8 +46,9 @@ impl Recovery {
         dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
     }
 
-    /// For a log that was opened without checksums. If it has markers, its indexes may have been
-    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
+    /// Rebuilds the transaction indexes of a log that has markers but was opened without checksums,
+    /// because its indexes may have been deleted too. Earlier releases wrote no checksums for a log
+    /// without aborts.
     pub(crate) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());

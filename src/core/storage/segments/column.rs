@@ -14,11 +14,11 @@ use std::sync::Arc;
 /// Index entries of one segment held back, to be written together.
 const INDEX_PENDING_ENTRIES_MAX: usize = 64;
 
-/// The entries of an index. Those in the file come before those that wait.
+/// The entries of one index: those in its file, followed by the buffered ones.
 #[derive(Debug)]
 pub(crate) struct Column<E> {
     kind: FileKind,
-    /// Entries in the file; only kept up for the segment that is written to.
+    /// The number of entries in the file. It is maintained only for the active segment.
     written: u64,
     waiting: Vec<E>,
     last: Option<E>,
@@ -49,13 +49,13 @@ impl<E: Entry> Column<E> {
         (read.ok()? == E::SIZE).then(|| E::decode(&bytes, files.base))
     }
 
-    /// Keeps the file's first `count` entries, and goes on after them.
+    /// Truncates the file to its first `count` entries, so that appends continue after them.
     pub(crate) fn keep(&mut self, files: &SegmentFiles, count: u64) -> io::Result<()> {
         files.index_for_writing(self.kind)?.set_len(count * E::SIZE as u64)?;
         self.load(files)
     }
 
-    /// Takes up where an earlier process left: counts what is in the file.
+    /// Reads the number of entries and the last entry from the file, and drops the buffered ones.
     pub(crate) fn load(&mut self, files: &SegmentFiles) -> io::Result<()> {
         let file = files.index_for_writing(self.kind)?;
         self.waiting.clear();
@@ -64,7 +64,7 @@ impl<E: Entry> Column<E> {
         Ok(())
     }
 
-    /// Adds an entry; now and then writes those that wait.
+    /// Buffers an entry, and writes the buffer when it is full.
     pub(crate) fn append(&mut self, files: &SegmentFiles, entry: E) {
         self.last = Some(entry);
         self.waiting.push(entry);
@@ -112,7 +112,7 @@ impl<E: Entry> Column<E> {
         self.last_waiting(&fits).or_else(|| find_written(files, self.kind, fits))
     }
 
-    /// Replaces the file and what waits.
+    /// Replaces all entries, written and buffered, by `entries`.
     pub(crate) fn replace(&mut self, files: &SegmentFiles, entries: &[E]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
         for entry in entries {

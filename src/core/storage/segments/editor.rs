@@ -1,6 +1,8 @@
-//! What repair, compaction, retention and truncation borrow of a log to change its segment files.
+//! The parts of a log that repair, compaction, retention and truncation borrow to change its
+//! segment files.
 //!
-//! It has no access to epochs, producers or settings. [`crate::Log`] brings those in line afterwards.
+//! It has no access to epochs, producers or settings. [`crate::Log`] brings those in line
+//! afterwards.
 
 use super::ledger::Ledger;
 use super::list::Segments;
@@ -29,8 +31,9 @@ pub(crate) struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    /// Precedes every change to the segments other than an append or a removal at the front. Replay
-    /// must not undo the change, and reads in flight must notice it.
+    /// Must be called before stored batches are truncated, overwritten or replaced. It cancels the
+    /// log's write-ahead log entries, whose replay would undo the change, and invalidates the reads
+    /// in flight.
     pub(crate) fn begin_move(&mut self) -> Result<(), Error> {
         let written = self.segments.write_staged().map_err(Error::io(self.dir));
         self.dir.or_retry(written)?;

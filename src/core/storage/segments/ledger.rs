@@ -22,9 +22,10 @@ use std::path::Path;
 /// The file's name.
 pub(crate) const FILE: &str = "damaged-from";
 
-/// How far the leader epochs are proven if no corrupt range has hidden any.
+/// The value of `epochs_proven_upto` if no corrupt range has hidden the start of an epoch.
 const ALL: Offset = Offset(i64::MAX);
 
+/// The corrupt ranges of one log, as they are known in memory and as they were last saved.
 #[derive(Debug)]
 pub struct Ledger {
     known: Content,
@@ -40,7 +41,8 @@ struct Content {
     holes: BTreeMap<Offset, Offset>,
     /// What recovery truncated or found missing at the end.
     missing: Option<CorruptRange>,
-    /// Recovery writes its guesses to the epoch checkpoint too, so only this tells them from facts.
+    /// The offset below which the leader epochs are proven. Recovery writes guessed epochs to the
+    /// epoch checkpoint too, so only this offset tells them apart.
     epochs_proven_upto: Option<Offset>,
 }
 
@@ -101,16 +103,16 @@ impl Ledger {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
     }
 
-    /// Notes a hole that has its placeholder. If it is unknown, the file was lost, and with it the
-    /// record of what an earlier start guessed.
+    /// Notes a hole that has its placeholder. If the ledger lacks that hole, its file was lost, and
+    /// with it the record of which epochs an earlier start guessed.
     pub(crate) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);
         }
     }
 
-    /// Takes the outcome of a recovery. If no corruption lies between `upto` and the log's `end`,
-    /// the batches there have shown their epochs, and so will all that are appended.
+    /// Records that recovery has proven the epochs below `upto`. If no corruption lies between that
+    /// and the log's `end`, all epochs count as proven, because intact batches show their own.
     pub(crate) fn prove_epochs(&mut self, upto: Offset, end: Offset) {
         let has_guess = self.known.holes.values().any(|hole_end| *hole_end > upto)
             || (self.known.reported.is_some() && upto < end);
@@ -133,12 +135,12 @@ impl Ledger {
         self.known.reported
     }
 
-    /// Replaces the report.
+    /// Records corruption at `offset` for a scrub to locate, in place of any earlier report.
     pub(crate) fn report(&mut self, offset: Offset) {
         self.known.reported = Some(offset);
     }
 
-    /// Keeps a report that is there already.
+    /// As `report`, but keeps an earlier report if there is one.
     pub(crate) fn report_once(&mut self, offset: Offset) {
         self.known.reported.get_or_insert(offset);
     }
@@ -153,12 +155,12 @@ impl Ledger {
         &self.known.holes
     }
 
-    /// Returns whether it is new.
+    /// Records a hole, and returns whether it is new.
     pub(crate) fn add_hole(&mut self, from: Offset, upto: Offset) -> bool {
         self.known.holes.insert(from, upto).is_none()
     }
 
-    /// Keeps the holes by their start. Returns whether any was dropped.
+    /// Keeps the holes whose start `keep` accepts. Returns whether any was dropped.
     pub(crate) fn retain_holes(&mut self, keep: impl Fn(Offset) -> bool) -> bool {
         let before = self.known.holes.len();
         self.known.holes.retain(|from, _| keep(*from));
@@ -179,7 +181,7 @@ impl Ledger {
         });
     }
 
-    /// Returns whether there was one.
+    /// Forgets the missing tail, and returns whether there was one.
     pub(crate) fn forget_missing(&mut self) -> bool {
         self.known.missing.take().is_some()
     }
@@ -222,7 +224,7 @@ impl Content {
                 }
             }
         }
-        // This verifies the labels and checksums.
+        // Encoding the result again verifies the labels and checksums.
         (found.encode()? == text).then_some(found)
     }
 

@@ -55,7 +55,8 @@ impl Segments {
         self.iter().map(|segment| segment.size).sum()
     }
 
-    /// About the bytes from the log start on. The first segment counts by its share of offsets.
+    /// An estimate of the bytes from the log start on. The first segment counts by its share of
+    /// offsets.
     pub fn live_bytes(&self) -> u64 {
         let segment_index = self.index_of(self.start());
         let first = &self[segment_index];
@@ -88,7 +89,8 @@ impl Segments {
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
-    /// Precedes the creation of a segment, which would empty the files of one with the same base.
+    /// Checks that a segment at `base` fits at this index. Call it before creating the segment,
+    /// which would empty the files of an existing one with the same base offset.
     pub(crate) fn check_order_at(
         &self,
         segment_index: usize,
@@ -111,7 +113,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Puts a rewritten segment in the `indexes` of its sources.
+    /// Replaces the segments at `indexes` by the one that was rewritten from them.
     pub(crate) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
         let old = self[indexes.start].base();
         let base = new.base();
@@ -180,7 +182,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Asserts nothing: it follows [`Self::admit`], or precedes [`Self::finish_recovery`].
+    /// Sets the log end offset without a check, because it follows [`Self::admit`], or precedes
+    /// [`Self::finish_recovery`].
     pub(crate) fn set_end(&mut self, end: Offset) {
         self.end = end;
     }
@@ -206,7 +209,8 @@ impl Segments {
         self.start = self.start.max(self[0].base());
     }
 
-    /// If `end` is below the start, [`Self::restart`] has to follow.
+    /// Lowers the end and the flushed offset to `end`. If that is below the start,
+    /// [`Self::restart`] has to follow.
     pub(crate) fn truncate(&mut self, end: Offset) {
         (self.end, self.flushed) = (end, self.flushed.min(end));
     }
@@ -218,7 +222,7 @@ impl Segments {
         require!(bases().eq([offset]), "restarting at {offset} with {:?}", Vec::from_iter(bases()))
     }
 
-    /// All that recovery found is durable now.
+    /// Marks the whole recovered log as flushed, and checks its offsets.
     pub(crate) fn finish_recovery(&mut self) -> Result<(), Disorder> {
         self.flushed = self.end;
         let first = self[0].base();

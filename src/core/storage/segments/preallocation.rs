@@ -2,14 +2,14 @@
 //!
 //! Syncing a file that has grown means writing its new length too, which takes the file system a
 //! step of its journal, on top of the bytes. Where batches are synced one by one, zeros are
-//! therefore written ahead of them, as many as there are bytes already, and most syncs then find
-//! the file as long as it was. Where much is written, the file system finds the blocks for it in
+//! therefore written ahead of them, as many as the segment has bytes, up to a limit, and most syncs
+//! then leave the length unchanged. For a large segment, disk blocks are also allocated ahead in
 //! large steps.
 //!
 //! Invariants:
 //! - Only the active segment has such zeros, apart from what a crash left. A log that was
 //!   closed has none.
-//! - Nobody reads beyond [`Segment::size`], so the zeros are never taken for a batch.
+//! - Reads stop at [`Segment::size`], which excludes the zeros once the log is recovered.
 
 use super::segment::Segment;
 use crate::batch::scan::{Scanner, Step, is_zero_filled};
@@ -20,13 +20,13 @@ use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::types::Offset;
 use std::io;
 
-/// Bytes of a segment from which on the file system sets blocks aside for it.
+/// The segment size from which disk blocks are allocated ahead of the writes.
 const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 
 /// Preallocation is worthwhile only if it covers this many appends of the last one's size.
 const APPENDS_MIN: u64 = 4;
 
-/// Bytes that are set aside at most behind a segment of this size.
+/// The most bytes that are allocated ahead of the end of a segment of this size.
 pub(crate) fn blocks_ahead(size: u64) -> u64 {
     if size < SEGMENT_AHEAD_BYTES_MIN { 0 } else { size.min(SEGMENT_AHEAD_BYTES_MAX) }
 }
@@ -59,8 +59,8 @@ impl Segment {
         Err(error)
     }
 
-    /// Has the file system find blocks for many writes at once: as many as there are already. Where many
-    /// logs are written to, their blocks would lie in small pieces otherwise.
+    /// Allocates disk blocks for many writes at once: as many as the segment has already, up to a
+    /// limit. Otherwise the files of logs that grow side by side would be fragmented.
     fn set_blocks_aside(&mut self, file: &dyn DiskFile, bytes: u64) {
         let end = self.size + bytes;
         let ahead = blocks_ahead(end);
@@ -70,7 +70,7 @@ impl Segment {
         }
     }
 
-    /// Writes zeros behind bytes that have just been written, if they have made the file longer.
+    /// Writes zeros after bytes that have just been written, if they have made the file longer.
     fn preallocate(
         &mut self,
         file: &dyn DiskFile,
@@ -83,7 +83,8 @@ impl Segment {
         }
         self.length = end;
         let zero_bytes = end.min(SEGMENT_PREALLOCATION_BYTES_MAX);
-        // Where others wait for the next sync already, it serves many, and its price matters less.
+        // If earlier appends already wait for the next sync, they share its cost, so zeros gain
+        // little.
         let is_worth_it = is_wanted && !self.dirty && zero_bytes >= APPENDS_MIN * written_bytes;
         if !is_worth_it || !self.files.can_spare(zero_bytes) {
             return Ok(());
@@ -99,7 +100,7 @@ impl Segment {
     /// Removes the zeros that a crash left in a sealed segment that ends at `next`. Reads detect
     /// any other trailing bytes, and missing batches.
     pub(crate) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
-        // The last process may have done so, and not have come to syncing it.
+        // The last process may have removed the zeros without syncing the file.
         self.dirty = true;
         let file = self.files.log().map_err(self.io())?;
         let start = self.scan_start(Offset(i64::MAX)).map_err(self.io())?;

@@ -54,7 +54,7 @@ pub struct Segment {
     pub(crate) gaps: Gaps,
 }
 
-/// What a look through the batches of a segment found.
+/// The index entries and timestamps that a scan of a segment's batches has collected.
 #[derive(Debug, Default)]
 pub(crate) struct Indexed {
     pub(crate) positions: Vec<PositionEntry>,
@@ -101,7 +101,7 @@ impl Segment {
             files: Arc::new(files),
             size,
             length: size,
-            // A crash may have left some.
+            // A crash may have left blocks allocated beyond the end.
             blocks_end: size + blocks_ahead(size),
             dirty: false,
             has_txn_index: false,
@@ -117,7 +117,7 @@ impl Segment {
         }
     }
 
-    /// Makes an empty segment. Its names have to be synced.
+    /// Creates an empty segment. The caller has to sync the directory.
     pub(crate) fn create(dir: &LogDir, base: Offset) -> io::Result<Self> {
         let now = dir.clock.now();
         let files = SegmentFiles::new(dir, base);
@@ -135,11 +135,12 @@ impl Segment {
         Ok(Self::with_files(files, 0, now))
     }
 
-    /// A segment whose log file is there.
+    /// Loads a segment whose log file exists.
     pub(crate) fn existing(dir: &LogDir, base: Offset, now: TimestampMs) -> Result<Self, Error> {
         let files = SegmentFiles::new(dir, base);
         let path = files.path(FileKind::Log);
-        // Not through the cache: most of these are not read again for a long time.
+        // This bypasses the cache of open files, because most segments are not read again for a
+        // long time.
         let length = dir.disk.open(&path, OpenMode::Read).and_then(|file| file.len());
         let size = length.map_err(Error::io(&path))?;
         let mut segment = Self::with_files(files, size, now);
@@ -226,14 +227,14 @@ impl Segment {
         Ok(self.write_waiting())
     }
 
-    /// Writes what the indexes held back.
+    /// Writes the buffered index entries, and returns the index files.
     pub(crate) fn write_waiting(&mut self) -> Vec<Arc<dyn DiskFile>> {
         let positions = self.positions.write_waiting(&self.files);
         let times = self.times.write_waiting(&self.files);
         positions.into_iter().chain(times).collect()
     }
 
-    /// Replaces the indexes by what a look through all batches found.
+    /// Replaces the indexes by the result of a scan of all batches.
     pub(crate) fn replace_indexes(&mut self, mut found: Indexed) -> io::Result<()> {
         found.add_time();
         self.positions.replace(&self.files, &found.positions)?;
@@ -308,7 +309,8 @@ impl Segment {
         Error::Corrupt { offset, path: self.files.path(FileKind::Log), what }
     }
 
-    /// The time entry that fits, and where its batch begins; checked against that batch.
+    /// The last time entry that fits, and the position of its batch. The entry is checked against
+    /// that batch.
     pub(crate) fn time_entry(
         &self,
         fits: impl Fn(TimeEntry) -> bool,
@@ -333,7 +335,8 @@ impl Segment {
         if let Some(max) = self.max.get() {
             return Ok(*max);
         }
-        // The index ends with the largest, unless its end was lost: look at what follows.
+        // The index ends with the largest timestamp unless its end was lost, so the batches after
+        // its last entry are read too.
         let max = self.max_before(Offset(i64::MAX))?;
         Ok(*self.max.get_or_init(|| max))
     }
@@ -412,8 +415,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Queues `bytes`, and first reserves disk space if it has run out: as much again as the segment
-    /// has. Returns whether they were queued.
+    /// Queues `bytes` in the write stage, and first reserves disk space if it has run out: as much
+    /// again as the segment has. Returns whether they were queued.
     pub(crate) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
@@ -422,7 +425,8 @@ impl Segment {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);
             let reserved = self.size - file.queued_bytes()..end.max(segment_bytes.min(end + ahead));
             if self.files.can_set_aside(reserved.end - reserved.start) {
-                // Also after a failure, which may leave some blocks behind.
+                // The end is noted even if the reservation fails, because that may leave some
+                // blocks allocated.
                 self.blocks_end = self.blocks_end.max(reserved.end);
                 // Without a reservation the caller writes, and reports a full disk.
                 let _ = spawn::in_place(|| file.reserve(reserved));

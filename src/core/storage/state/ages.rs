@@ -6,7 +6,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// When a log has seen things, whatever their stamps say.
+/// The times at which this process observed a log's offsets, independent of record timestamps.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
     started: OnceLock<TimestampMs>,
@@ -26,8 +26,8 @@ impl Ages {
     }
 
     /// An upper bound for the append time of a segment, which the committed offsets `later` follow.
-    /// A stamp after `now` counts from when it was first seen, or it would hold retention up. That
-    /// age is elapsed time, which is right whichever clock is wrong.
+    /// A timestamp after `now` would delay retention, so the segment's age then counts from when it
+    /// was first seen. That age is elapsed time, which is right whichever clock is wrong.
     pub(crate) fn appended(
         &self,
         clock: &dyn Clock,

@@ -12,7 +12,7 @@ use purlin_base::types::Offset;
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     is_writing: bool,
-    /// Zero while there is no file.
+    /// The checksum of the leader epoch checkpoint, or zero while there is no file.
     epochs_crc: u32,
     /// Segment and position of the newest recovery checkpoint.
     resume: Option<(Offset, u64)>,
@@ -54,7 +54,7 @@ impl Checkpoints {
     }
 }
 
-/// A verified checkpoint.
+/// A verified recovery checkpoint: the state from which recovery resumes inside a segment.
 #[derive(Debug)]
 pub(crate) struct Resume {
     /// Position and offset of the first batch to read.

@@ -1,7 +1,7 @@
 //! How far a log is compacted.
 //!
-//! Invariant: the offset is at most the log's end, and only a finished round makes it more than a
-//! hint.
+//! Invariant: the offset is at most the log's end, and one that is restored from a checkpoint is
+//! only a hint until a round has finished.
 
 use super::expiring::Expiring;
 use purlin_base::types::{Offset, TimestampMs};
@@ -9,9 +9,9 @@ use purlin_base::types::{Offset, TimestampMs};
 #[derive(Debug, Default)]
 pub struct Progress {
     upto: Offset,
-    /// Whether it comes from a checkpoint, which may be newer than restored segments.
+    /// Whether `upto` comes from a checkpoint, which may be newer than restored segments.
     is_hint: bool,
-    /// What the last round kept until its delete horizon.
+    /// The tombstones and markers that the last round kept until their delete horizon.
     expiring: Expiring,
     /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
     expiries: i64,

@@ -1,11 +1,11 @@
 //! Which leader epoch began where (KIP-101, KIP-279), and `leader-epoch-checkpoint`.
 //!
-//! The file is written now and then, not with every flush: an election would else cost three syncs
-//! more before its first acknowledgement. Until it is written, recovery has to read the batches
-//! from where it may be wrong ([`Epochs::unsaved_from`]).
+//! The file is written now and then, not with every flush: otherwise an election would cost three
+//! more syncs before its first acknowledgement. Until it is written, recovery has to read the
+//! batches from where it may be wrong ([`Epochs::unsaved_from`]).
 //!
-//! Invariant: entries grow strictly in epoch and in start offset, but for the last, which may
-//! begin where the log ends.
+//! Invariant: epochs ascend strictly, and start offsets never descend. The last epoch may have no
+//! records yet, and then begins where the log ends.
 
 use crate::checkpoint::{encode_rows, parse_rows};
 use purlin_base::protocol::records::BatchHeader;
@@ -35,7 +35,8 @@ pub(crate) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader)
         && epoch_of(entries, batch).is_some_and(|epoch| epoch != batch.leader_epoch)
 }
 
-/// Whether `successor` shows that only the epoch field of a foreign batch is corrupt.
+/// Whether `successor`, the batch after one with an unexpected epoch, has the expected epoch. That
+/// shows that only the earlier batch's epoch field is corrupt.
 pub(crate) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
     successor
         .is_some_and(|header| epoch_at(entries, header.base_offset) == Some(header.leader_epoch))
@@ -126,11 +127,11 @@ impl Epochs {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Records that `epoch` begins at `start`. Later or larger entries contradict it and go. An
-    /// epoch that is known already, or unknown as such, changes nothing.
+    /// Records that `epoch` begins at `start`. Entries that begin there or later are removed.
+    /// Nothing changes if the epoch is `NONE`, or is not newer than the latest.
     ///
     /// A leader calls this at its election, even before a write (KAFKA-7415). The entry is written
-    /// with the next flush or checkpoint.
+    /// with the next checkpoint.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if !epoch.is_known() || self.entries.last().is_some_and(|last| last.0 >= epoch) {
             return;
@@ -167,7 +168,8 @@ impl Epochs {
         self.entries.get(later).map(|entry| entry.1)
     }
 
-    /// What [`Self::epoch_for`] says of the offsets from one to another: each epoch with its start.
+    /// The epochs that [`Self::epoch_for`] gives for the offsets in `from..upto`, each with its
+    /// start.
     pub(crate) fn between(&self, from: Offset, upto: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let first = self.entries.partition_point(|entry| entry.1 <= from).saturating_sub(1);
         let later = self.entries.iter().skip(first);
@@ -206,9 +208,9 @@ impl Epochs {
         }
     }
 
-    /// Forgets what ended before `start`; the epoch that holds it now begins there. So does the
-    /// first that is known, if that is later: compaction leaves a batch of each epoch, so what it
-    /// took from the log's start was of this one.
+    /// Forgets the epochs that ended before `start`, and makes the first remaining one begin there.
+    /// That also applies if it began later: compaction keeps a batch of each epoch, so the records
+    /// that it removed at the log start were of this one.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let later = self.entries.partition_point(|entry| entry.1 <= start);
         if later > 1 {
@@ -224,7 +226,7 @@ impl Epochs {
         }
     }
 
-    /// Leaves the file as it is where it says the same already.
+    /// Avoids a rewrite of the file if it holds the same entries already.
     pub(crate) fn spare_the_file(&mut self, in_file: &Self) {
         if self.entries == in_file.entries {
             self.dirty = in_file.dirty;
@@ -233,7 +235,7 @@ impl Epochs {
     }
 
     /// Assigns the records of impossible epochs, those newer than `newest`, to the epoch before. It
-    /// is meant for a leader without followers that could know better.
+    /// is meant for a leader that has no follower from which to learn the right epochs.
     pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);

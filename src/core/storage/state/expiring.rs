@@ -4,7 +4,8 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Distinct expiry times of tombstones and markers that a log remembers between compactions.
+/// The most distinct expiry times of tombstones and markers that a log remembers between
+/// compactions.
 const EXPIRY_TIMES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -35,7 +36,7 @@ impl Expiring {
         }
     }
 
-    /// An offset up to `horizon` above all kept tombstones that are below `horizon`.
+    /// An offset, at most `horizon`, that is above every kept tombstone below `horizon`.
     pub(crate) fn tombstones_below(&self, horizon: Offset) -> Offset {
         let last = self.tombstones.iter().rfind(|(_, range)| range.start < horizon);
         last.map_or(Offset::ZERO, |(_, range)| range.end.min(horizon))

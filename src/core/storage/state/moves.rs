@@ -1,7 +1,7 @@
 //! Tells work that runs without a log's lock whether the segments are still as it saw them.
 //!
-//! Invariant: every change other than an append or a removal at the front is announced before it
-//! begins, and so is the end of the log.
+//! Invariant: a *move*, which truncates, overwrites or replaces stored batches, is announced before
+//! it begins. Dropping the log counts as one. Appends and removals at the front do not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +36,7 @@ impl MoveWatch {
         self.seen
     }
 
-    /// Whether both saw the same segments.
+    /// Whether both watches are of the same log, with no move between them.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.count, &other.count) && self.seen == other.seen
     }

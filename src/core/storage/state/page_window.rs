@@ -3,15 +3,15 @@
 //! The window is off unless `purlin.page.cache.bytes` is set.
 //!
 //! Left alone, the system keeps every page of a log until memory is full. A new page then costs
-//! more than writing it does: in a virtual machine, the host has to find it first. So only what was
-//! written or read last stays. What it pushes out is given back, and the next batches get the same
-//! memory again.
+//! more than writing it does: in a virtual machine, the host has to find it first. So only the
+//! bytes that were written or read last stay cached. Older pages are released, and the next batches
+//! reuse their memory.
 //!
 //! Invariants:
-//! - A reader that falls behind finds in memory what it asks for: what is written to a log stays
-//!   while somebody reads from its files, and some time longer, for those who do so now and then.
-//! - So does what one reader reads, while others read the same log elsewhere.
-//! - What is remembered is bounded, however small the pieces are.
+//! - Written pages are not released while a reader uses the log's files, or has done so recently,
+//!   because it may still come to them.
+//! - Pages that one reader has read are not released while others read the same log elsewhere.
+//! - The number of tracked pieces is bounded, however small they are.
 
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
@@ -23,19 +23,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Bytes of a log that are written through the page cache after a read from its files.
 const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
 
-/// The least that a piece counts for, so that there are not too many.
+/// A smaller piece counts as this many bytes, which bounds the number of pieces in the window.
 const PIECE_BYTES_LEAST: u64 = 16 * 1024;
 
-/// So many pieces at most get a second chance.
+/// A piece that leaves the window is queued again only while fewer than this many are tracked.
 const PIECES_AGAIN_MAX: usize = 16 * 1024;
 
-/// Readers count until so many times the window has passed since they last read.
+/// A reader counts as active until this many windows of bytes have passed since its last read.
 const WINDOWS_REMEMBERED: u64 = 4;
 
-/// What is gone over in order leaves the page cache in pieces of this size.
+/// Bytes that are written or scanned sequentially leave the page cache in pieces of this size.
 const STEP_BYTES: u64 = 1024 * 1024;
 
-/// The steps of a file that end between two positions.
+/// The byte range of the `STEP_BYTES` pieces of a file that end between two positions.
 pub(crate) fn whole_steps(from: u64, upto: u64) -> Range<u64> {
     from - from % STEP_BYTES..upto - upto % STEP_BYTES
 }
@@ -56,7 +56,8 @@ pub(crate) struct Span<F> {
     pub(crate) bytes: Range<u64>,
 }
 
-/// Who reads from one log's files. Times are bytes that have passed the window.
+/// Tracks the reads from one log's files. Time is measured in bytes that have passed through the
+/// window.
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     reads: Mutex<Reads>,
@@ -96,8 +97,8 @@ impl Readers {
         reads.last = Some(now);
     }
 
-    /// Whether somebody has read since, who may come to a piece that was written, or that another
-    /// has read.
+    /// Whether a reader that was active at or after `since` may still need a piece with this kind
+    /// of access.
     fn want(&self, access: Access, since: u64) -> bool {
         let reads = self.reads.lock();
         let last = match access {
@@ -114,14 +115,14 @@ struct Passage<F> {
     access: Access,
     readers: Arc<Readers>,
     since: u64,
-    /// Whether its pages were given back once. Those that were not on the disk yet stayed.
+    /// Whether its pages were released once. That is repeated, because dirty pages stay cached.
     is_released: bool,
 }
 
 #[derive(Debug)]
 struct State<F> {
     recent: VecDeque<Passage<F>>,
-    /// All that has ever passed.
+    /// The total bytes that have entered the window, which serves as its clock.
     passed_bytes: u64,
 }
 
@@ -142,7 +143,7 @@ impl<F: Clone> PageWindow<F> {
         self.bytes_max < u64::MAX
     }
 
-    /// Takes note of a piece. Gives those whose pages nobody is likely to want now.
+    /// Adds a piece to the window, and returns the pieces whose pages should be released.
     pub(crate) fn pass(
         &self,
         piece: Span<F>,

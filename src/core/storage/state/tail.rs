@@ -70,7 +70,7 @@ impl Tail {
         Some(taken)
     }
 
-    /// Drops what begins at `end` or later.
+    /// Drops the batches that hold an offset at or above `end`.
     pub(crate) fn truncate(&self, end: Offset) {
         let mut chunks = self.0.lock();
         while chunks.back().is_some_and(|chunk| chunk.last >= end) {
@@ -125,7 +125,7 @@ impl Pushed {
 struct Queue {
     pushed: VecDeque<Pushed>,
     bytes: usize,
-    /// How many at the front were there at the last [`TailBudget::age`].
+    /// How many entries at the front were already queued at the last [`TailBudget::age`].
     old: usize,
 }
 
@@ -145,7 +145,8 @@ pub(crate) struct TailBudget {
     bytes_max: usize,
 }
 
-/// Bookkeeping counts as much as bytes do, or tiny batches would cost many times the budget.
+/// The bookkeeping that each batch is charged for. Without it, tiny batches would cost many times
+/// the budget.
 const OVERHEAD_BYTES: usize = 128;
 
 impl TailBudget {
@@ -162,7 +163,7 @@ impl TailBudget {
     pub(crate) fn push(&self, log: &Arc<Tail>, base: Offset, last: Offset, bytes: Bytes) {
         let cost = bytes.len() + OVERHEAD_BYTES;
         if cost > self.bytes_max {
-            // The run must stay gapless.
+            // The batch is too large to cache, so the tail is emptied to keep it gapless.
             log.truncate(Offset::ZERO);
             return;
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A change is noted here until a flush that began after it takes it over.
-//! - The flush in flight counts for no offset that was truncated since it began.
+//! - The flush in flight does not mark any offset as flushed that was truncated since it began.
 
 use purlin_base::env::disk::DiskFile;
 use purlin_base::types::Offset;
@@ -13,13 +13,13 @@ pub(crate) struct Unsynced {
     /// The bytes that were appended since the last flush began.
     bytes: u64,
     files: Vec<Arc<dyn DiskFile>>,
-    /// Whether `epoch-starts` has an entry of this log.
+    /// Whether `epoch-starts` has an unsynced entry of this log.
     epochs: bool,
     /// Whether files were created or removed.
     names: bool,
     /// Whether the active segment has changes that are no appends.
     rewrite: bool,
-    /// Up to where the flush in flight may count.
+    /// The highest flushed offset that the flush in flight may report.
     in_flight: Option<Offset>,
 }
 
@@ -73,7 +73,7 @@ impl Unsynced {
         (!self.rewrite && !self.has_files_or_names()).then_some(self.bytes)
     }
 
-    /// For a flush that syncs the segments too.
+    /// Takes the files that await a sync, for a flush that syncs the segments too.
     pub(crate) fn take_files(&mut self) -> Vec<Arc<dyn DiskFile>> {
         self.rewrite = false;
         std::mem::take(&mut self.files)

@@ -21,7 +21,7 @@ use std::sync::Arc;
 const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
 /// From this mean size on, the kernel gathers the batches of a write faster than a copy does.
 const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
-/// About so many bytes of such batches share a write.
+/// The approximate size of one vectored write of such batches.
 const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
 
 /// Behaves like a file that holds the queued bytes already.
@@ -46,6 +46,7 @@ struct Queue {
     cannot_reserve: bool,
     /// Whether the batches should end up in the page cache.
     is_cached: bool,
+    /// Whether the file is in the background writer's backlog.
     is_enlisted: bool,
     /// Whether the last write failed. Appends then write for themselves, and so report the error.
     is_failing: bool,
@@ -112,7 +113,8 @@ impl StagedFile {
         }
         let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
         queue.bytes = start..position + length;
-        // A deferred batch stays too long to hold its request.
+        // A deferred batch is copied, because it stays queued too long to keep its request's buffer
+        // alive.
         queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
         queue.holds_requests |= !is_deferred;
         queue.is_cached = is_cached;
@@ -165,7 +167,8 @@ impl StagedFile {
         self.stage.iter().for_each(|stage| stage.refund(bytes));
     }
 
-    /// A direct write waits for the device, so it is only for callers that can.
+    /// Writes the queued batches. A direct write waits for the device, so it is used only if
+    /// `can_wait`.
     fn write_queue(&self, can_wait: bool) -> io::Result<()> {
         let Some(stage) = self.stage.as_ref().filter(|_| !self.queue.lock().batches.is_empty())
         else {
@@ -237,7 +240,7 @@ impl StagedFile {
         Ok(())
     }
 
-    /// Returns the position after `batches`.
+    /// Writes `batches` with one call and without a copy, and returns the position after them.
     fn write_uncopied(&self, batches: &[Bytes], position: u64) -> io::Result<u64> {
         if let [batch] = batches {
             self.file.write_all_at(batch, position)?;

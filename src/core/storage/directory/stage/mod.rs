@@ -9,8 +9,8 @@
 //!   exception is a few bytes for a file without a descriptor, while space is ample. They wait for
 //!   the next checkpoint, so that a small append opens and closes no file.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
-//! - No response precedes the write to the kernel. A batch that is acknowledged without a flush is
-//!   not queued.
+//! - A batch is acknowledged only after the kernel has it, in its segment or in the write-ahead
+//!   log. So one that is acknowledged without a flush is not queued.
 //! - The queued bytes of all logs are bounded. Beyond that, appends write for themselves.
 
 mod file;
@@ -28,9 +28,9 @@ use std::time::Duration;
 
 /// How long appended bytes wait for others to share their write to the segment.
 const STAGE_MS_MAX: u64 = 1_000;
-/// That time is multiplied for each so many files that the last round left for later.
+/// That wait is multiplied by the number of files in the backlog, divided by this.
 const STAGE_FILES_PER_WAIT: u64 = 2_000;
-/// Buffers for those writes that are kept while there is load.
+/// The most bytes of segment write buffers that are pooled while there is load.
 const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 
 /// What the staged files of one data directory share: a memory budget, and a background writer.
@@ -54,7 +54,8 @@ struct Backlog {
 }
 
 impl Stage {
-    /// Without a thread, only syncs and a spent budget cause writes.
+    /// Unless `is_threaded`, there is no background writer: queued bytes wait for a sync or another
+    /// change of their file.
     pub(crate) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
         let allows = |is_follower| AtomicBool::new(DirectWrites::default().includes(is_follower));
         Arc::new(Self {
@@ -106,6 +107,7 @@ impl Stage {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Whether `bytes` exceed half of the budget, from which the background writer stops waiting.
     fn is_filling(&self, bytes: u64) -> bool {
         bytes > self.bytes_max / 2
     }

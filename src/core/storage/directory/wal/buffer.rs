@@ -33,7 +33,8 @@ impl Buffer {
         self.memory.drain(self.skipped..self.skipped + count);
     }
 
-    /// Moves the bytes only if the memory has grown since the last call.
+    /// Returns the bytes at an aligned address. It moves them only if the memory has grown since
+    /// the last call.
     pub(super) fn aligned(&mut self) -> &[u8] {
         self.memory.reserve(DIRECT_ALIGNMENT_BYTES);
         let wanted = misalignment(&self.memory);

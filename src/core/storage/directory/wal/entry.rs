@@ -88,7 +88,8 @@ pub(super) struct Header<'a> {
     pub(super) number: u32,
     /// How many of the file's entries were durable when this one was written.
     pub(super) synced: u32,
-    /// Bytes of the batches. An entry without any only begins a generation.
+    /// Bytes of the batches. An entry without batches is a cancellation: it only begins a
+    /// generation.
     pub(super) length: u32,
     pub(super) crc: u32,
     /// An entry cancels all of its log's entries of earlier generations.

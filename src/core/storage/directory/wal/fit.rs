@@ -140,7 +140,8 @@ impl Target<'_> {
         Walker::at(self.file, Extent { base: self.base, size: self.length, end }, start)
     }
 
-    /// The planted bug: only the first batch of each entry is compared.
+    /// The deliberate bug of a mutant, for testing the tests: only the first batch of each entry is
+    /// compared.
     fn fitting_by_first_batches(&self, entries: &[Stored]) -> io::Result<usize> {
         for (index, entry) in entries.iter().enumerate() {
             let position = entry.location.position;

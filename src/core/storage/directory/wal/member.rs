@@ -13,7 +13,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Shared by a log, its flush jobs and the background sync, which never takes the log's lock.
+/// One log's state in the write-ahead log. It is shared by the log, its flush jobs and the
+/// background sync, which never takes the log's lock.
 #[derive(Debug)]
 pub(crate) struct Member {
     wal: Weak<Wal>,
@@ -29,7 +30,7 @@ pub(crate) struct Member {
 
 #[derive(Debug)]
 struct State {
-    /// `None` once the log is gone.
+    /// The generation of new entries, or `None` once the log is gone.
     generation: Option<u64>,
     /// Whether an entry was made since the last cancellation.
     has_entries: bool,
@@ -135,8 +136,8 @@ impl Member {
     }
 
     /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once
-    /// the whole row has written its bytes, so that one commit of the file system's journal serves
-    /// all.
+    /// every log at that barrier has written its bytes, so that one commit of the file system's
+    /// journal serves all.
     pub(crate) fn sync_with(
         &self,
         files: &[Arc<dyn DiskFile>],

@@ -10,7 +10,8 @@
 //! - A log's entries are durably cancelled before its segments are truncated or rewritten, and
 //!   before its directory is opened again. So replay never brings back removed data.
 //! - An entry's segment has a durable name, and all bytes before the entry are durable.
-//! - Replay fills gaps. It never replaces an intact batch, even if a cancellation was lost.
+//! - Replay fills gaps. It never replaces the records of an intact batch, even if a cancellation
+//!   was lost.
 //! - When an entry cannot be written, its log syncs the segment instead.
 //!
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
@@ -49,8 +50,8 @@ use std::sync::{Arc, Weak};
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes appended to a segment before its recovery checkpoint is written again.
 const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
-/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of
-/// it.
+/// The most appended bytes of all logs that are not in their segment files yet. At half of this,
+/// the background writer stops waiting.
 const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
 /// The write-ahead log's directory in the data directory.

@@ -170,7 +170,7 @@ impl Wal {
         };
         let from = self.dir.join(old.id.name());
         let to = self.dir.join(id.name());
-        // The new name has another salt, which empties the file.
+        // The new name has another salt, which invalidates the file's old entries.
         let is_renamed = reuses && old.is_reusable && self.disk.rename(&from, &to).is_ok();
         let spare = File { id, ..old };
         if !is_renamed {

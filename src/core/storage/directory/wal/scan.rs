@@ -16,7 +16,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes that differ from the salt by more bits are no entry.
+/// Eight bytes that differ from the salt in at most this many bits count as the remains of an
+/// entry.
 const SALT_BITS_WRONG_MAX: u32 = 8;
 
 /// An entry in a file.

@@ -18,9 +18,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
-/// One full file also starts that sync if it holds this much for each log. The syncs then cost
-/// little more than their bytes, the device is busy with them for a shorter time, and files are
-/// reused sooner.
+/// One full file is enough to start a background sync of the segments if it holds this much for
+/// each log. The syncs then cost little more than their bytes, the device is busy with them for a
+/// shorter time, and files are reused sooner.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 /// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
 const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
@@ -29,7 +29,7 @@ const WAL_BUFFER_BYTES: usize = 1024 * 1024;
 /// The write-ahead log grows only while the usable disk space is this many times its size.
 const WAL_FREE_SPACE_FACTOR: u64 = 4;
 
-/// Writes like the last one that preallocated zeros must hold to be worth writing.
+/// Zeros are preallocated only if they cover this many writes of the last one's size.
 const WRITES_AHEAD_MIN: u64 = 4;
 
 /// Zeros for preallocation. They are shared, so that no buffer is cleared each time that a file
@@ -73,8 +73,9 @@ pub(super) struct Writer {
     /// Empty files, in the order of their sequence numbers.
     pub(super) spare: VecDeque<File>,
     pub(super) live: FxHashMap<String, Live>,
-    /// The highest sequence number that was given to a file, and that was written to.
+    /// The highest sequence number that was given to a file.
     pub(super) last_named: u64,
+    /// The highest sequence number of a file that was opened for entries.
     pub(super) last_used: u64,
     /// Whether entries were appended since the last checkpoint.
     pub(super) was_used: bool,
@@ -158,7 +159,8 @@ impl Wal {
     }
 
     fn append_entries(&self, writer: &mut Writer, entries: &[&Entry]) -> io::Result<()> {
-        // A cancellation has synced the segment of an outdated entry.
+        // Entries of an older generation are skipped, because their cancellation has synced the
+        // segment.
         let entries: Group<_> = entries
             .iter()
             .filter(|entry| entry.member.generation() == Some(entry.generation))

@@ -4,7 +4,7 @@
 //! sync that began for the first would make the others wait for a second one. So a group waits
 //! briefly for as many bytes as were unacknowledged when the last one ended.
 //!
-//! Pure: times count from the flusher's start.
+//! This module reads no clock: callers pass the time since the flusher's start.
 
 use crate::limits::wal::{STREAM_GATHER_WAIT, STREAM_STRAGGLER_WAIT, WAL_ENTRY_BYTES_MAX};
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl<T> Gathering<T> {
         Some(if is_complete { Duration::ZERO } else { self.deadline })
     }
 
-    /// Returns the group's number and logs.
+    /// Starts a group of all waiting flushes, and returns its number and logs.
     pub(super) fn start(&mut self, now: Duration) -> (u64, Vec<T>) {
         self.group += 1;
         (self.unfinished, self.expected_bytes) = (self.waiting.len(), 0);

@@ -1,7 +1,7 @@
 //! Streams: logs whose flushes go to their segments, and not to the write-ahead log first, because
 //! the device lacks the bandwidth to write their bytes twice (decision 046).
 //!
-//! [`policy`] decides when a node treats flushes so. [`gathering`] forms their commit groups,
+//! [`policy`] decides when a node flushes logs as streams. [`gathering`] forms their commit groups,
 //! and a barrier lets the syncs of one group share a commit of the file system's journal. Its
 //! [`waiters`] are woken together.
 //!

@@ -6,7 +6,7 @@
 //! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
 //! groups catch up on that write, and their time therefore counts against the write-ahead log.
 //!
-//! Pure: times count from the flusher's start.
+//! This module reads no clock: callers pass the time since the flusher's start.
 
 use crate::limits::wal::{STREAM_FLUSH_BYTES, STREAMS_MAX};
 use std::ops::RangeInclusive;
@@ -46,7 +46,8 @@ const TRIAL_MAX: Duration = Duration::from_secs(15);
 /// the write-ahead log was stalled for this share of the time.
 const MARGIN: f64 = 0.1;
 
-/// Streams that have won end after so many periods in a row below this share of that rate.
+/// Streams that have won a trial end after this many periods in a row below `POOR_SHARE` of the
+/// rate that they had to beat.
 const POOR_PERIODS_MAX: u32 = 3;
 const POOR_SHARE: f64 = 2.0 / 3.0;
 
@@ -72,7 +73,7 @@ pub(crate) struct Logged<'a> {
 enum Route {
     #[default]
     Logged,
-    /// The period of the write-ahead log goes on, for so many groups.
+    /// Streams have begun, but this many more groups count towards the write-ahead log's period.
     Settling(u32),
     Trial {
         rate_min: f64,
@@ -88,10 +89,11 @@ struct Period {
     began: Duration,
     /// The bytes of the flushes that could be a stream's.
     bytes: u64,
-    /// The time of the syncs that met the second write, of those that it held up, and of those
-    /// among them that met a background sync.
+    /// The time in syncs that stalled, or that overlapped a background sync of the segments.
     contended: Duration,
+    /// The time in syncs that took at least `STALL`.
     stalled: Duration,
+    /// The part of `stalled` that overlapped a background sync.
     stalled_by_reclaim: Duration,
 }
 
@@ -119,7 +121,7 @@ impl Period {
             && self.rate(now) >= RATE_MIN
     }
 
-    /// What streams must reach to replace the write-ahead log of this period.
+    /// The rate that streams must reach to replace the write-ahead log of this period.
     fn rate_to_beat(&self, now: Duration) -> f64 {
         let has_stalled = self.stalled.div_duration_f64(self.lasted(now)) >= MARGIN;
         self.rate(now) * if has_stalled { 1.0 - MARGIN } else { 1.0 + MARGIN }
@@ -164,7 +166,7 @@ impl StreamPolicy {
         let large = sync.sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
         let bytes = if large.clone().count() <= STREAMS_MAX { large.sum() } else { 0 };
         if now < self.streams_end {
-            // It had grown since it was routed.
+            // Streams are active, so these flushes grew to a stream's size after they were routed.
             self.period.bytes += bytes;
             return;
         }
@@ -190,7 +192,7 @@ impl StreamPolicy {
         }
     }
 
-    /// Takes a flush that has synced its segment outside a group. One that is too large for the
+    /// Counts a flush that has synced its segment outside a group. One that is too large for the
     /// write-ahead log can still be a stream's, so both routes must count it.
     pub(super) fn note_lone(&mut self, bytes: u64) {
         if STREAM_FLUSH_BYTES.contains(&bytes) {
@@ -203,7 +205,7 @@ impl StreamPolicy {
         self.last_sync = now;
     }
 
-    /// Takes a group of streams that starts. Returns the rate of the streams if they have won a
+    /// Notes the start of a group of streams. Returns the rate of the streams if they have won a
     /// trial.
     pub(super) fn note_group(&mut self, bytes: u64, now: Duration) -> Option<f64> {
         if now >= self.streams_end {

@@ -22,7 +22,7 @@ pub(crate) struct Turn<T> {
 /// What a thread does next.
 pub(crate) enum Next<T> {
     Flush(Turn<T>),
-    /// Wake these, whose flushes have ended.
+    /// Wake these tasks, whose flushes have ended.
     Announce(Vec<Waker>),
     /// Sleep until then, unless it is woken.
     WaitUntil(Duration),
@@ -70,7 +70,8 @@ impl<T> StreamQueue<T> {
         self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
     }
 
-    /// Takes a log with `bytes` to flush, or gives it back. `add_thread` returns whether it could.
+    /// Queues a log with `bytes` to flush, or returns it if it cannot be a stream now. `add_thread`
+    /// returns whether it started a thread.
     pub(crate) fn offer(
         &mut self,
         (id, log): (usize, T),

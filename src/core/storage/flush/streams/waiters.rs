@@ -1,7 +1,7 @@
-//! Holds the wake-ups of a commit group until its last flush has ended, so that the group crosses
-//! back to the workers once. A hung file delays them by a bounded time.
+//! Holds the wake-ups of a commit group until its last flush has ended, so that the async workers
+//! are woken once for the whole group. A hung file delays them by a bounded time.
 //!
-//! Pure: times count from the flusher's start.
+//! This module reads no clock: callers pass the time since the flusher's start.
 
 use crate::limits::wal::STREAM_STRAGGLER_WAIT;
 use std::task::Waker;

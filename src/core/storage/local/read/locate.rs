@@ -20,10 +20,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The backlogs whose position one connection remembers. Others cost a search of the index.
+/// The most read positions that one connection remembers. Any other read costs a search of the
+/// index.
 const CURSORS_MAX: usize = 256;
 
-/// The reads of one file after which a search gives up, as it may if the index is unusable.
+/// A search gives up after this many reads of one file, which can happen if the index is unusable.
 const SEARCH_READS_MAX: usize = 128;
 
 /// The index entries after a cursor that are searched first. They cover 1 MiB by default.
@@ -42,11 +43,12 @@ pub(super) struct Cursor {
     entry: u64,
 }
 
-/// What a read must agree in to continue from a cursor.
+/// The values that a read must match to continue from a cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CursorKey {
     segment: u64,
-    /// After a move, the same position may lie inside another batch.
+    /// The log's count of moves. After a truncation or rewrite, the same position may lie inside
+    /// another batch.
     moves: u64,
     offset: Offset,
 }

@@ -1,5 +1,5 @@
-//! Sends a backlog in pieces that stay in the CPU's cache: each is read, verified and written before
-//! the next one is read (decision 045).
+//! Sends a backlog in pieces that stay in the CPU's cache: each is read, verified and written
+//! before the next one is read (decision 045).
 //!
 //! ```text
 //!  before the length is sent │ while the response is written
@@ -149,7 +149,8 @@ impl RecordStream {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
                 left.fetch_sub(written, Ordering::Relaxed);
-                // An empty slice keeps no buffer, so the next piece gets the one that is still warm.
+                // An empty slice keeps no buffer, so the next piece gets the one that is still
+                // warm.
                 self.unsent = self.unsent.slice(written..);
             }
             Ok(())
@@ -197,7 +198,7 @@ impl RecordStream {
             count == Some(part.len())
         });
         let piece = if is_pooled { self.buffers.lend(buffer) } else { Bytes::from(buffer) };
-        // Only now, because a move is announced before it changes a byte.
+        // This is checked after the read, because a move is announced before it changes a byte.
         if self.moves.has_moved() && !Mutant::StreamIgnoresMoves.is_active() {
             return Err(Halt::Moved);
         }
@@ -299,9 +300,9 @@ struct Verified {
     is_unread: bool,
 }
 
-/// The first `bytes` of a longer batch at `offset`, as a Kafka broker sends at a fetch's size limit.
-/// Its only record is incomplete too, because some clients decode records before they check a
-/// batch's length. Plain zeros would parse as messages of the oldest format.
+/// The first `bytes` of a longer batch at `offset`, as a Kafka broker sends at a fetch's size
+/// limit. Its only record is incomplete too, because some clients decode records before they check
+/// a batch's length. Plain zeros would parse as messages of the oldest format.
 fn padding(offset: Offset, bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(TimestampMs(0), None, Some(&vec![0; bytes]), &[]);

@@ -70,7 +70,7 @@ impl Producers {
     }
 
     /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
-    /// producer's sequence does that by itself.
+    /// producer needs no entry, because its sequence check prevents that.
     pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
         if self.knows(id) {
             return;

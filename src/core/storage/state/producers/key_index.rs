@@ -1,6 +1,7 @@
 //! Which of a node's replicas know an idempotency key, without asking each log under its lock.
 //!
-//! It gives hints: a follower's batch may never be committed, and only a part of each id is kept.
+//! Its answers are only hints: a follower's batch may never be committed, and only a part of each
+//! id is kept.
 
 use super::Keys;
 use purlin_base::env::sync::Mutex;
@@ -12,11 +13,11 @@ use std::sync::Arc;
 const GROUP_BITS: u32 = 24;
 const GROUP_MASK: u64 = (1 << GROUP_BITS) - 1;
 
-/// The partitions that share a row, since a request often writes to many.
+/// The number of partitions that share a row, since a request often writes to many.
 const GROUP_SIZE: u32 = u32::BITS;
 
-/// Each row's key is the low bits of an id, and then a group of partitions. Its value has a bit for
-/// each of those. The id depends on the topic.
+/// The index of one node. Each row's key is the low bits of an id, and then a group of partitions.
+/// Its value has a bit for each of those. The id depends on the topic.
 #[derive(Debug, Default)]
 pub struct KeyIndex(Mutex<BTreeMap<u64, u32>>);
 

@@ -70,7 +70,7 @@ impl Block {
         })
     }
 
-    /// Returns the entry's row, which is `previous` for the next one.
+    /// Appends the entry's packed fields. Returns its row, which is `previous` for the next one.
     fn pack(&mut self, entry: &Entry, previous: Row) -> Row {
         let row = [
             entry.epoch.0.into(),
@@ -86,7 +86,8 @@ impl Block {
     }
 }
 
-/// A position counts from the first entry since the queue was last empty.
+/// The queue of one log's keys. A position counts from the first entry since the queue was last
+/// empty.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KeyQueue {
     blocks: VecDeque<Block>,

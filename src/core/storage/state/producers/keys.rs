@@ -15,7 +15,7 @@ use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQU
 use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 
-/// Bounds the time and size of a snapshot.
+/// The most keys of one log, which bounds the time and size of a snapshot.
 const KEYS_PER_LOG_MAX: usize = 250_000;
 
 /// Why a leader does not accept a batch with an idempotency key.
@@ -25,7 +25,7 @@ pub enum KeyError {
     TooMany { age_ms: u32 },
     /// The key is new, and its sender has not heard of the topic's added partitions.
     SenderLags,
-    /// The key is new, and this node has not heard of them.
+    /// The key is new, and this node has not heard of the topic's added partitions.
     LeaderLags,
 }
 
@@ -88,8 +88,9 @@ impl Keys {
 
     /// When the lifetime of the `index`th entry began, once those before it are gone.
     ///
-    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a
-    /// table that is half full also dates those by the time in their batches.
+    /// A restart or a new replica sees old keys again, which must not crowd out new ones. So a
+    /// table that is more than half full dates those by the time in their batches, if that is
+    /// earlier.
     fn birth(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let left = self.count() - index;
         let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;
@@ -111,8 +112,9 @@ impl Keys {
         }
     }
 
-    /// The earlier batch with this key. Fails if that was another request's. Its length may differ,
-    /// since a retry divides its records by the limits and the schema of its own time.
+    /// The earlier batch with this key. Fails if that was another request's. The batch's length is
+    /// not compared, since a retry divides its records by the limits and the schema of its own
+    /// time.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
         let index = self.entries.find(header.producer_id);
         let Some(entry) = index.and_then(|index| self.entries.iter_from(index).next()) else {
@@ -160,7 +162,8 @@ impl Keys {
         self.entries.claim_newest();
     }
 
-    /// Takes a producer that was read from a file, if it stands for a key.
+    /// Adds a producer that was read from a file if it stands for a key, and returns whether it
+    /// did.
     pub(super) fn adopt(&mut self, id: ProducerId, producer: &Producer) -> bool {
         let is_key = id >= KEY_PRODUCER_MIN
             && producer.coordinator_epoch < 0

@@ -1,10 +1,10 @@
 //! What a log remembers of the idempotent and transactional producers that write to it (KIP-98).
 //!
 //! Invariants:
-//! - The state is a function of the batches on the log, from the last snapshot on: whatever is
-//!   truncated leaves it too.
-//! - The last five batches of each producer are recognised when they come again.
-//! - Producers are forgotten by the time that they were last heard, never by the timestamps that
+//! - The state follows from the last snapshot and the batches after it, apart from expiry. A
+//!   truncation rolls it back.
+//! - A retry of one of a producer's last five batches is recognised, unless that batch was aborted.
+//! - Producers are forgotten by the local time of their last batch, never by the timestamps that
 //!   they send.
 //!
 //! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as
@@ -33,7 +33,8 @@ use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Producers remembered per partition; beyond that the one that was quiet the longest is forgotten.
+/// The most producers that a partition remembers. Beyond that, those that were idle the longest and
+/// have no open transaction are forgotten.
 const PRODUCERS_PER_LOG_MAX: usize = 100_000;
 /// Completed transactions remembered until the high watermark has passed their markers.
 const COMPLETED_TRANSACTIONS_MAX: usize = 10_000;
@@ -63,7 +64,7 @@ pub(crate) struct Producer {
     /// Batches below this offset were aborted, so a retry must not count as their duplicate. It is
     /// `NONE` if only a snapshot knows of the last marker, since that does not record its kind.
     pub(crate) aborted_upto: Offset,
-    /// When it was last heard, by our clock.
+    /// When this replica last saw a batch or marker of the producer, by its own clock.
     heard: TimestampMs,
     /// When this replica first saw the open transaction, by our clock.
     opened: TimestampMs,
@@ -125,6 +126,7 @@ impl Producer {
         }
     }
 
+    /// Whether the batch has the producer's next sequence, or restarts at 0 after an abort.
     fn continues(&self, header: &BatchHeader) -> bool {
         let last = self.last_sequence();
         let expected = if last == Sequence::NONE { Sequence(0) } else { last.plus(1) };
@@ -227,7 +229,7 @@ impl Producers {
         Ok(None)
     }
 
-    /// Takes note of an appended batch. Gives the transaction that it ended, if it is a marker.
+    /// Applies an appended batch. Returns the transaction that it ended, if it is a marker.
     pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,
@@ -302,7 +304,7 @@ impl Producers {
         self.open.range(range).map(|(start, id)| (*start, *id)).collect()
     }
 
-    /// Lets the open transaction of `id` begin at `start`, or closes it.
+    /// Moves the start of the open transaction of `id` to `start`, or closes it if that is `None`.
     pub(crate) fn move_transaction(&mut self, id: ProducerId, start: Option<Offset>) {
         let Some(producer) = self.by_id.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut producer.transaction_start, start) {
@@ -397,7 +399,7 @@ impl Producers {
         self.by_id.len()
     }
 
-    /// The number of known producers, and about their bytes.
+    /// The number of known producers, and an estimate of their memory in bytes.
     pub fn memory(&self) -> (usize, usize) {
         (self.len(), self.by_id.bytes())
     }
@@ -440,6 +442,7 @@ impl Producers {
         self.iter().chain(self.keys.as_producers().map(|(id, key)| (id, Cow::Owned(key))))
     }
 
+    /// Whether a producer that is still remembered has written a transaction marker.
     pub(crate) fn shows_markers(&self) -> bool {
         self.by_id.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
     }

@@ -6,7 +6,8 @@
 //!      | timestamp i64 | coordinator epoch i32 | transaction start i64
 //! ```
 //!
-//! Only the last batch of each producer is kept; -1 stands for none.
+//! A log's own snapshot keeps only the last batch of each producer; -1 stands for none. A leader's
+//! snapshot for a new replica may have several rows for one producer.
 
 use super::{Producers, Seen};
 use bytes::Buf as _;
@@ -48,9 +49,9 @@ impl Producers {
         producers
     }
 
-    /// What a replica that copies from `start` on cannot learn: the latest remembered batches below
-    /// it, one to a row. `None` without any. It has no transactions: their later batches open them
-    /// again.
+    /// A snapshot for a replica that copies from `start` on: the latest remembered batches below
+    /// that offset, one to a row. `None` if there are none. It has no transactions: their later
+    /// batches open them again.
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.void_upto(true)..start;

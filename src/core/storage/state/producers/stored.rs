@@ -1,5 +1,5 @@
-//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps all that a replay
-//! yields.
+//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps each producer's recent
+//! batches and last abort, and the ended transactions.
 
 use super::{Producer, Producers, Seen};
 use purlin_base::ordered::CollectTree as _;

@@ -8,7 +8,7 @@ use purlin_base::types::ProducerId;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// About what an active producer takes.
+/// The estimated memory of an unpacked producer.
 const ACTIVE_BYTES: usize = 400;
 
 /// Fewer producers are not worth packing.
@@ -17,7 +17,7 @@ const PACKED_MIN: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
     active: BTreeMap<ProducerId, Producer>,
-    /// Ordered by id.
+    /// The packed producers, ordered by id.
     slots: Vec<Slot>,
     packed: Vec<u8>,
     /// Slots whose producer was unpacked or removed.
@@ -118,7 +118,7 @@ impl Table {
         self.pack();
     }
 
-    /// In the order of the ids.
+    /// All producers, in the order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         self.entries().map(|(id, entry)| match entry {
             Entry::Active(producer) => (id, Cow::Borrowed(producer)),
@@ -137,7 +137,7 @@ impl Table {
         })
     }
 
-    /// Packs all, unless that would free little.
+    /// Packs all producers, unless that would free little memory.
     pub(super) fn pack(&mut self) {
         if self.active.len() + self.vacant >= PACKED_MIN || self.len() == 0 {
             self.rebuild();
