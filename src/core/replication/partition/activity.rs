@@ -1,11 +1,12 @@
 //! Which partitions the periodic passes have to visit, so that idle ones cost nothing.
 //!
 //! Invariants:
-//! - A partition rests only after a while without any input, and with nothing left to flush,
-//!   checkpoint, replicate, repair or report.
-//! - Any input, and any corruption that is found, makes it active again, under its lock.
-//! - Compaction, tiering and the scrub change its files without an input. The next checkpoint
-//!   flushes it.
+//! - A partition rests, which means that those passes skip it, only after a while without any
+//!   input, and with nothing left to flush, checkpoint, replicate, repair or report.
+//! - Any input other than a tick, and any corruption that is found, makes it active again, under
+//!   its lock.
+//! - Compaction, tiering and the scrub change a resting partition's files without waking it. The
+//!   next checkpoint flushes those changes.
 
 use super::serve::Key;
 use super::{Inner, Partition};
@@ -49,8 +50,8 @@ impl Inner {
 }
 
 impl Partition {
-    /// Requests the flush that the periodic one leaves out, if the log has changed or failed at
-    /// rest.
+    /// Requests a flush if the partition rests and its log is not flushed. The periodic flush skips
+    /// resting partitions.
     pub(super) fn flush_if_resting(&self) {
         let is_due = {
             let inner = self.lock();
@@ -85,8 +86,8 @@ impl Activity {
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
         if let Self::Resting(active, key) = std::mem::take(self) {
             active.keys().insert(key);
-            // The followers were caught up until now. Without this, the first record would make
-            // them late.
+            // The followers were caught up throughout the rest. Without this tick, the first new
+            // record would make them count as lagging.
             let tick = Input::Tick { now_ms: clock.monotonic_ms() };
             let effects = replica::step(state, tick);
             purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");

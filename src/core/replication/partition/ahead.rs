@@ -1,10 +1,10 @@
-//! Reading ahead: whoever reads old records piece after piece finds the next one in memory, as it
-//! was read while the last one was under way to them.
+//! Read-ahead for sequential readers of old records: the next piece of the log is read from disk
+//! while the previous one is being sent.
 //!
 //! Invariants:
-//! - Nothing is read ahead for a read that did not go on where the one before had ended.
-//! - Nor is anything that its reader can stream from the page cache.
-//! - A piece that nobody asks for is gone after [`READ_AHEAD_MS_MAX`].
+//! - Nothing is read ahead unless a read began where the previous one ended.
+//! - Nothing is read ahead that the reader can stream from the page cache.
+//! - A piece that is not requested is dropped after [`READ_AHEAD_MS_MAX`].
 //!
 //! Reading ahead never makes a read fail, and never changes what it returns.
 
@@ -31,7 +31,7 @@ struct Slot {
     expected: Option<Expected>,
 }
 
-/// A piece that is there, or will be soon.
+/// A piece that is being read ahead, or has been.
 #[derive(Debug)]
 struct Expected {
     from: Offset,
@@ -39,7 +39,7 @@ struct Expected {
 }
 
 impl Ahead {
-    /// What was read ahead for this plan, once it is there.
+    /// Waits for the piece that is read ahead for this plan, if there is one.
     pub(super) async fn take(&self, plan: &ReadPlan) -> Option<Bytes> {
         let expected = self.0.lock().expected.take_if(|one| one.from == plan.from())?;
         plan.take(expected.piece.await.ok()?)

@@ -84,7 +84,7 @@ impl Partition {
         Some((inner.replica.leader_epoch(), inner.replica.high_watermark()))
     }
 
-    /// Whether [`Self::append_as_coordinator`] would be taken now.
+    /// Checks whether [`Self::append_as_coordinator`] would be accepted now.
     ///
     /// # Errors
     /// Those that the append would return.
@@ -98,8 +98,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Appends a batch of a coordinator that loaded its state in `epoch`. Whether it is committed
-    /// is to be asked with [`Self::committed`].
+    /// Appends a batch of a coordinator that loaded its state in `epoch`. [`Self::committed`] then
+    /// waits for the commit.
     ///
     /// # Errors
     /// [`Error::FencedEpoch`] and [`Error::NotLeader`] when that leadership is over, and as
@@ -157,7 +157,8 @@ impl Inner {
         origin: Origin,
     ) -> Result<Appended, Error> {
         self.check_leader(LeaderEpoch::NONE)?;
-        // The request was checked against other metadata. Its retry gets the reason.
+        // The broker validated the request against metadata that allowed this writer. The retry is
+        // validated again, and then gets the real error.
         if !matches!(
             (self.history.writers(), origin),
             (Writers::All, _) | (Writers::Coordinators, Origin::Coordinator)
@@ -167,13 +168,14 @@ impl Inner {
         if acks == Acks::All && !self.replica.has_enough_replicas() {
             return Err(Error::NotEnoughReplicas);
         }
-        // Coordinators always wait for the commit, and would take a refusal for the epoch's end.
+        // A handover pauses only clients. Coordinators always wait for the commit, and would take a
+        // refusal to mean that their leader epoch is over.
         if matches!(origin, Origin::Client) && self.acks_granted(acks) != Some(acks) {
             return Err(Error::NotLeader);
         }
         let leader_epoch = self.replica.leader_epoch();
         let log = self.log.as_mut().ok_or(Error::NotLeader)?;
-        // This node has started a moment ago, and its metadata is older than its log.
+        // The log has a newer leader epoch than the metadata, as it can just after a restart.
         if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }

@@ -1,5 +1,5 @@
-//! One-shot watches for consumer fetches. A fetch session keeps them between requests, and one that
-//! its client abandoned costs a partition a single call.
+//! One-shot watches for consumer fetches. A fetch session keeps its watches between requests. Each
+//! fires only once, so an abandoned session costs a partition a single callback.
 
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use purlin_base::env::sync::Mutex;
@@ -43,7 +43,7 @@ impl Changes {
         watchers.values().for_each(|watcher| watcher.changed());
     }
 
-    /// Take this before a read, and pass it to [`Self::watch_once`] afterwards.
+    /// The current count. Take it before a read, and pass it to [`Self::watch_once`] afterwards.
     pub fn count(&self) -> ChangeCount {
         ChangeCount(self.count.load(Ordering::Acquire))
     }

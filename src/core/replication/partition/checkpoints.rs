@@ -7,17 +7,18 @@ use purlin_storage::Log;
 /// What the node's checkpoint files remember of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Recovery starts here: what lies before is flushed, and so is what is derived from it.
+    /// The recovery point. The records below it are flushed, and so are the files derived from
+    /// them.
     pub flushed: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
     /// The log start offset.
     pub log_start: Offset,
-    /// Up to where the log is compacted; zero where it never was.
+    /// The offset up to which the log is compacted, or zero if it never was.
     pub compacted: Offset,
 }
 
-/// A view of a partition for this replica's recovery point.
+/// Access to a replica's recovery point.
 #[derive(Debug)]
 pub struct Checkpoints<'a>(&'a Partition);
 
@@ -50,8 +51,8 @@ impl Checkpoints<'_> {
         self.0.lock().promise.note_checkpoint(flushed);
     }
 
-    /// Writes the files of this partition that a later recovery point builds on. Waits for the
-    /// disk, without the lock. Trouble is logged: recovery then takes longer.
+    /// Writes the files of this partition that a later recovery point builds on. Waits for the disk
+    /// without the lock. A failure is only logged, because it just makes recovery take longer.
     pub fn advance_recovery_point(&self) {
         let begin = |log: &mut Log| log.start_checkpoint();
         let begun = self.0.lock().log.as_mut().map_or(Ok(None), begin);

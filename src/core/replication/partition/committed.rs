@@ -1,7 +1,7 @@
 //! The committed prefix of a replica, whatever its role: what a node without a quorum may serve.
 //!
-//! Invariant: nothing is said about offsets above the local high watermark. Another replica may
-//! have committed more.
+//! Invariant: except for `list_local_offset`, nothing here reports offsets above the local high
+//! watermark. Another replica may have committed more, so the end of the partition is unknown.
 
 use super::{
     Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest, ReadResult,

@@ -1,4 +1,5 @@
-//! Compaction of one partition: the log's own work, with the lock taken for its short steps alone.
+//! Compacts one partition. The log does the work, and takes the partition's lock only for short
+//! steps.
 
 use super::{Error, Inner, Partition};
 use purlin_base::types::Offset;
@@ -9,13 +10,13 @@ use purlin_storage::compact::{
 };
 use std::sync::atomic::Ordering;
 
-/// The dirty ratio that is enough while the disk is nearly full.
+/// While the disk is nearly full, a log is compacted from this dirty ratio on.
 const URGENT_RATIO: f64 = 0.1;
 
 /// The smallest segment that is sealed early while the disk is nearly full.
 const URGENT_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
 
-/// What a log needs of the cleaner.
+/// Whether a log is due for compaction, and how urgently.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CompactionNeed {
     pub due: Option<Dirtiness>,
@@ -25,7 +26,8 @@ pub struct CompactionNeed {
     pub lacks_space: bool,
 }
 
-/// The log of a partition that is neither stopped nor about to end, while the expiry stays allowed.
+/// Gives a compaction round access to the log. Access ends when the replica stops or closes, or
+/// when the round's tombstone expiry is no longer allowed.
 struct Target<'a>(&'a Partition, Expiry);
 
 impl CompactTarget for Target<'_> {
@@ -59,7 +61,7 @@ impl Compaction<'_> {
             if !log.config().compact {
                 return Ok(CompactionNeed::default());
             }
-            // A round needs space for what stays of a segment, so it has to come before the disk is
+            // A round needs space for the records that it keeps, so it must run before the disk is
             // full.
             let is_urgent = log.size_bytes() >= usable_bytes / 2;
             let has_sealed =
@@ -81,11 +83,11 @@ impl Compaction<'_> {
         Ok(need)
     }
 
-    /// Does one round of compaction below `held_from`, with at most so many bytes of memory for
-    /// keys. `pace` is called with the bytes that were read or written since the last call; it may
-    /// wait, or end the round by saying no. Takes long, and holds up neither writers nor readers.
-    /// `None` when there was nothing to do, or the partition was truncated, closed or stopped
-    /// meanwhile.
+    /// Runs one round of compaction below `held_from`, with at most `keys_bytes_max` of memory for
+    /// keys. `pace` gets the bytes that were read or written since its last call. It may wait, or
+    /// return false to end the round. A round takes long, but blocks neither writers nor readers.
+    /// Returns `None` if there was nothing to do, or if the partition was truncated, closed or
+    /// stopped meanwhile.
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as
@@ -98,7 +100,7 @@ impl Compaction<'_> {
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
-        // Only a round that is under way goes on beside a hold.
+        // No round begins while a restore point holds the log. One that has begun may finish.
         if self.0.point.is_held() && !Mutant::PointOvertaken.is_active() {
             return Ok(None);
         }
@@ -117,8 +119,8 @@ impl Compaction<'_> {
         }
     }
 
-    /// The runs that have ended since the replica was opened. Even a failed one may have removed
-    /// records.
+    /// The number of rounds that have ended since the replica was opened. Failed ones count,
+    /// because they may have removed records too.
     pub fn runs(&self) -> u64 {
         self.0.compactions.load(Ordering::Acquire)
     }

@@ -1,14 +1,14 @@
-//! The life cycle of a local replica. Pure.
+//! Whether a local replica works, has failed or is closing. This module does no I/O.
 //!
-//! Invariant: a failure and the end are final, and the first failure's reason stays. A reopened
-//! replica is a new one.
+//! Invariant: neither a failure nor closing can be undone, and the first failure's reason is kept.
+//! Reopening creates a new replica.
 
 #[derive(Debug)]
 pub(super) struct Condition {
     storage: Storage,
-    /// The log is about to be closed or given up.
+    /// The log is about to be closed or retired.
     is_ending: bool,
-    /// Only truncating and fetching again repairs its corruption.
+    /// The log has corruption that only truncating and fetching again can repair.
     must_refetch: bool,
     /// A flush found no file descriptor or space, and has to be repeated.
     is_flush_postponed: bool,

@@ -1,7 +1,7 @@
 //! Whether a follower still hears from its leader.
 //!
-//! The ISR does not always tell. An idle follower stays in it when it is cut off, perhaps without
-//! the last high watermark, and a node whose disk hangs may not learn that it has left.
+//! The ISR does not always show that. An idle follower stays in the ISR when it is cut off, perhaps
+//! without the last high watermark, and a node whose disk hangs may not learn that it was removed.
 //!
 //! Invariant: nothing here takes the lock of a partition or a fetcher, which a hung disk can hold.
 
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// Milliseconds without a response after which a leader counts as silent.
 const SILENCE_MS: i64 = 10_000;
 
-// An idle leader responds only when the fetch has waited.
+// An idle leader responds only when the fetch times out, so the silence must span many fetches.
 const _: () = assert!(SILENCE_MS >= 10 * REPLICA_FETCH_WAIT_MS as i64);
 
 /// When a fetcher last got a response. All its partitions share it, so idle ones cost nothing.
@@ -33,7 +33,7 @@ impl Contact {
     }
 }
 
-/// The contact of the fetcher that was last given a partition.
+/// The `Contact` of the fetcher to which a partition was last assigned.
 #[derive(Debug, Default)]
 pub(super) struct Upstream(Mutex<Option<Arc<Contact>>>);
 
@@ -48,7 +48,8 @@ impl Upstream {
 }
 
 impl Partition {
-    /// Whether this follower has long taken no response from its leader. Meaningless on a leader.
+    /// Whether this follower has had no response from its leader for `SILENCE_MS`. The result means
+    /// nothing on a leader.
     #[must_use]
     pub fn has_lost_its_leader(&self) -> bool {
         self.upstream.is_silent(self.monotonic_ms())

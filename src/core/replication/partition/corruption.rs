@@ -1,13 +1,14 @@
-//! Corrupt bytes: never served, and repaired from another replica.
+//! Handles corruption in a replica's log: it is never served, and is repaired from another replica.
 //!
-//! Usually a replica keeps its role, and [`super::repair`] replaces the corrupt range. The rest of
-//! this page is the fallback, for compacted ranges, for ranges that end inside a batch of the
-//! leader, and for contents that are wrong despite their checksums.
+//! Usually a replica keeps its role, and [`super::repair`] replaces the corrupt range. This module
+//! has the *fallback*, which truncates the log and fetches it again. That is needed for compacted
+//! ranges, for ranges that end inside a batch of the leader, and for contents that are wrong
+//! despite their checksums.
 //!
-//! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
-//! its leader from the corruption on, which makes the leader take it out of ISR and ELR; once it is
-//! out, and the leader has responded that it counts no more than that, it truncates its log there,
-//! and copies. It must not truncate while it may still be elected.
+//! In the fallback, a leader resigns if there is another in-sync replica. A follower fetches from
+//! where the corruption begins, which makes the leader remove it from the ISR and the ELR. It
+//! truncates its log only once it is out of both, and the leader has confirmed that it relies on
+//! nothing above that offset. It must not truncate while it can still be elected.
 
 use super::follow::view_of;
 use super::{Inner, Partition};
@@ -39,7 +40,7 @@ pub struct LogSummary {
     pub corruption: Vec<CorruptRange>,
 }
 
-/// A view of a partition for the detection of corruption in this replica's log.
+/// Detects and records corruption in a replica's log.
 #[derive(Debug)]
 pub struct Integrity<'a>(&'a Partition);
 
@@ -67,7 +68,7 @@ impl Integrity<'_> {
         })
     }
 
-    /// The first offset from which on this replica's bytes cannot be trusted, if there is one.
+    /// The first offset at which this replica's log is corrupt, if there is one.
     #[must_use]
     pub fn corrupt_from(&self) -> Option<Offset> {
         self.0.lock().log.as_ref().and_then(Log::corrupt_from)
@@ -98,9 +99,9 @@ impl Integrity<'_> {
         }
     }
 
-    /// No leader epoch newer than `newest` was ever decided: a log that has one is corrupt there.
-    /// (No checksum covers the epoch of a batch.) To be called only with metadata that is newer
-    /// than all that this node has written before it started.
+    /// Marks the log as corrupt where it has a leader epoch after `newest`, the last one that the
+    /// controller has assigned. No checksum covers the epoch of a batch. The caller's metadata must
+    /// be newer than everything that this node wrote before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
         let mut inner = self.0.lock();
         let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
@@ -173,13 +174,13 @@ impl Inner {
         self.corruption_changed()
     }
 
-    /// Begins the fallback if the leader's `records` were refused because this log ends inside the
-    /// first batch. The leader would send the same for ever.
+    /// Begins the fallback if the leader's `records` were refused because this log ends inside
+    /// their first batch. The leader would otherwise send the same batch forever.
     pub(super) fn refetch_if_split(&mut self, records: &Bytes) {
         let Some(log) = self.log.as_ref() else { return };
         let Some(Ok((first, _))) = BatchIter::new(records).next() else { return };
         let end = log.log_end_offset();
-        // Intact records are not given up for a batch that has none.
+        // Intact records are not dropped in favour of a batch without records.
         let is_better =
             first.record_count > 0 || log.corrupt_ranges().holes().any(|hole| hole.upto >= end);
         if splits(end, &first) && is_better {
@@ -251,8 +252,8 @@ impl Inner {
         }
     }
 
-    /// A replica that leads although its tail is missing was the best there was: it continues after
-    /// the missing offsets.
+    /// Makes a leader whose log has lost its tail continue after the missing offsets. It was
+    /// elected because no replica had a better log.
     pub(super) fn skip_missing_tail(&mut self) {
         let (Some(leader), Some(log)) = (self.replica.leader(), self.log.as_mut()) else {
             return;
@@ -268,8 +269,8 @@ impl Inner {
         }
     }
 
-    /// Where the log ends for the leader: at the corruption, if the leader can do without this
-    /// replica.
+    /// The log end that this follower reports to its leader. In the fallback, that is where the
+    /// corruption begins, provided that the leader can do without this replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.

@@ -1,4 +1,4 @@
-//! What can go wrong with a partition, by what the caller does next.
+//! The errors of a partition. Each variant tells the caller what to do next.
 
 use purlin_base::types::{Offset, TopicPartition};
 use purlin_storage::AppendError;
@@ -18,7 +18,7 @@ pub enum Error {
     /// The offset is below the log start offset or above the log end offset.
     #[error("offset {requested} is outside of the log, which spans {start} to {end}")]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The offset that was requested.
         requested: Offset,
         /// The log start offset.
         start: Offset,
@@ -28,7 +28,7 @@ pub enum Error {
     /// A new leader does not know yet how far the partition is committed: try again soon.
     #[error("the high watermark is not known yet")]
     OffsetNotAvailable,
-    /// The time is up; whether the write is committed is not known.
+    /// The deadline has passed, and the write may or may not be committed.
     #[error("timed out waiting for the write to be committed")]
     Timeout,
     /// The ISR is smaller than `min.insync.replicas`; nothing was written.

@@ -3,8 +3,8 @@
 //! The sync runs without the partition's lock. A failed sync stops the replica, because a later
 //! one could succeed although data was lost.
 //!
-//! A small flush of a partition that is in sync needs no lock of its own: it comes from the
-//! [inbox](super::inbox), and returns there unless it completes a commit.
+//! A small flush of a partition that is in sync does not take that lock. Its job comes from the
+//! [inbox](super::inbox), and its result goes back there unless it completes a commit.
 
 use super::inbox::Posted;
 use super::{Inner, Partition};

@@ -26,7 +26,7 @@ pub struct FetchPosition {
     pub end: Offset,
     /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] if there is none.
     pub last_epoch: LeaderEpoch,
-    /// Everything below is on disk.
+    /// Every record below this offset is on disk.
     pub flushed: Offset,
     /// Its log start offset.
     pub log_start: Offset,
@@ -34,7 +34,7 @@ pub struct FetchPosition {
     pub high_watermark: Offset,
 }
 
-/// All that a fetcher needs to know, from one look at the partition.
+/// All that a fetcher needs to know about a follower, read at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FollowerStatus {
     pub(super) position: FetchPosition,
@@ -90,7 +90,7 @@ pub enum LeaderResponse {
 pub enum Took {
     /// The response was ignored: it is from an older leader epoch, or from before a truncation.
     Stale,
-    /// The records were appended, if there were any, and the watermarks taken.
+    /// The records, if any, were appended, and the leader's high watermark and log start applied.
     Records {
         /// Bytes that were appended.
         bytes: usize,
@@ -102,7 +102,7 @@ pub enum Took {
     Truncated,
 }
 
-/// Why a response was not applied, by what the follower does next.
+/// Why a response was not applied. Each variant says what the follower does next.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
     /// The disk is full: stop fetching, and try again when there may be space.
@@ -129,7 +129,7 @@ impl Partition {
         self.inbox.follower_status().or_else(|| self.lock().follower_status(self.node))
     }
 
-    /// Takes a leader's response to a fetch that was made in `leader_epoch` from the log end
+    /// Applies the leader's response to a fetch that was sent in `leader_epoch` from the log end
     /// `fetch_offset`. May wait for the disk.
     ///
     /// # Errors
@@ -143,7 +143,8 @@ impl Partition {
         self.follow_leader(leader_epoch, fetch_offset, reply, Bytes::new())
     }
 
-    /// As [`Self::append_from_leader`]. A log that has to restart gets the producers of `seed`.
+    /// As [`Self::append_from_leader`]. `seed` is the leader's snapshot of producer state, which
+    /// the log adopts if it has to restart.
     pub(super) fn follow_leader(
         &self,
         leader_epoch: LeaderEpoch,
@@ -193,7 +194,8 @@ impl Inner {
         } else {
             log.epochs().latest()
         };
-        // Repairs need the leader's word that the logs agree, and it responds only if it has news.
+        // A repair needs the leader to confirm that the logs agree. An idle leader responds only if
+        // it has news, so the follower claims not to know the high watermark.
         let needs_response = !follower.is_matched() && self.repairs_ranges();
         let high_watermark =
             if needs_response { Offset::NONE } else { self.replica.high_watermark() };
@@ -214,7 +216,8 @@ impl Inner {
         })
     }
 
-    /// Whether a response with records, or with none, can take the short path.
+    /// Whether the response simply continues the log, so that the fast path of `replica::short`
+    /// applies.
     fn is_continued(
         &mut self,
         epoch: LeaderEpoch,
@@ -265,8 +268,8 @@ impl Inner {
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
         {
-            // If the leader's epoch spans all that was committed, the records above that are no
-            // loss.
+            // If the shared epoch reaches the local high watermark, only the records below that
+            // watermark can be a loss.
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
             for order in &mut orders {
@@ -304,6 +307,8 @@ impl Inner {
         took
     }
 
+    /// Carries out one order on the log. A truncation first quarantines the records that may have
+    /// been acknowledged.
     fn obey(
         &mut self,
         order: Order,
@@ -312,7 +317,8 @@ impl Inner {
     ) -> Result<Took, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         let promised = self.handover.promised(&self.replica);
-        // What the order removes, if that may have been acknowledged.
+        // The offset from which records are quarantined, and why, if the order may remove
+        // acknowledged ones.
         let at_risk = match order {
             Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {
                 Some((to, Reason::Committed))
@@ -407,7 +413,8 @@ impl Inner {
         self.promise.next(self.log.as_ref().map(Log::recovery_point))
     }
 
-    /// Calls `step` with the log end, also if nothing was appended, or only a part.
+    /// Appends the leader's records, and calls `step` with the new log end, even if none or only
+    /// some of them were appended.
     fn append_fetched(
         &mut self,
         leader_epoch: LeaderEpoch,
@@ -454,9 +461,9 @@ impl Inner {
     }
 }
 
-/// Appends what the leader sent. A follower that begins at the leader's log start may get a batch
-/// that reaches back beyond it, because DeleteRecords went to the middle of it: the empty log then
-/// begins with the whole batch, and starts where it did.
+/// Appends what the leader sent. If DeleteRecords put the log start inside a batch, an empty
+/// follower gets a batch that begins below its start. The log then stores that whole batch, and
+/// keeps its log start offset.
 fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
     let start = log.log_start_offset();
     let end = log.log_end_offset();
@@ -493,8 +500,8 @@ fn stopped(reason: &str) -> Result<Took, FollowError> {
     Err(FollowError::Stopped(reason.to_owned()))
 }
 
-/// Batches carry the epochs of the leaders that took them: never older than the log's newest, and
-/// never newer than the leader that sends them.
+/// Checks that the batches' leader epochs never decrease, are not older than the log's newest, and
+/// are not newer than the sending leader's.
 fn check_epochs(log: &Log, leader_epoch: LeaderEpoch, records: &Bytes) -> Result<(), FollowError> {
     let mut newest = log.epochs().latest().unwrap_or(LeaderEpoch::NONE);
     for batch in BatchIter::new(records) {

@@ -1,9 +1,9 @@
 //! The writes of one produce request, from their appends to its response. This is the counterpart
 //! of Kafka's delayed produce, and has nothing to do with consumer groups.
 //!
-//! Each write joins under the lock of its own append, so it cannot miss its commit.
-//! The request then has one waiter, which is woken
-//! once, when the last of its partitions has committed or failed.
+//! Each write joins the group under the same lock as its append, so it cannot miss its commit. The
+//! request has a single waiter, which is woken once, when its last partition has committed or
+//! failed.
 
 use super::waiters::{Outcome, Waiter};
 use super::{Acks, Appended, Error, Inner, Partition, TxnGuard};
@@ -28,8 +28,8 @@ pub struct Group {
 #[derive(Debug, Clone, Copy)]
 pub struct Written {
     pub appended: Appended,
-    /// Whether it is done only with its outcome in [`Group::commit`]. During a handover, that is
-    /// also so for a write with fewer `acks`.
+    /// Whether the write's result comes from [`Group::commit`]. That is so with `acks=all`, and
+    /// during a handover also with `acks=1`.
     pub waits: bool,
 }
 
@@ -48,7 +48,8 @@ impl Group {
         })
     }
 
-    /// As [`Self::append`], for a batch with an idempotency key, which may be refused first.
+    /// As [`Self::append`], for a batch with an idempotency key. The outer error means that the key
+    /// was refused.
     pub fn append_keyed(
         &mut self,
         partition: &Partition,
@@ -122,8 +123,8 @@ impl Drop for Group {
 }
 
 impl Partition {
-    /// Waits until the high watermark passed the append, that is, until it is on the disks of all
-    /// in-sync replicas.
+    /// Waits until the high watermark has passed the append, which means that all in-sync replicas
+    /// have it.
     ///
     /// # Errors
     /// [`Error::Timeout`] after `deadline`; [`Error::NotLeader`] when the leadership that took the
@@ -141,7 +142,7 @@ impl Partition {
 }
 
 impl Inner {
-    /// `None` while the append waits for its commit.
+    /// The outcome of an append, or `None` while it waits for its commit.
     fn outcome_of(&self, appended: &Appended) -> Option<Outcome> {
         if Mutant::AcksNotAwaited.is_active() {
             Some(Outcome::Committed)

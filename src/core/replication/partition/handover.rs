@@ -12,7 +12,7 @@ use std::time::Duration;
 /// A sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
 type Missing = (LeaderEpoch, Vec<(NodeId, i64)>);
 
-/// A view of a partition for the steps of a planned change of this partition's leader.
+/// The steps of a planned change of a partition's leader.
 #[derive(Debug)]
 pub struct PlannedHandover<'a>(&'a Partition);
 
@@ -32,25 +32,28 @@ impl PlannedHandover<'_> {
         })
     }
 
-    /// Seals the leadership of `epoch`. Call it until it is done: `successor` then has every
-    /// acknowledged record, or that leadership is over. Never blocks.
+    /// Seals the leadership of `epoch`, which fixes the offset that `successor` has to reach. Call
+    /// it until it returns `Drain::Done`: `successor` then has every acknowledged record, or that
+    /// leadership is over. Never blocks.
     pub fn hand_over(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.drain_to(state, epoch, successor, now_ms)
         })
     }
 
-    /// As [`Self::hand_over`], for a replica that stops with this registration.
+    /// As [`Self::hand_over`], for a replica that is stopping. `collector` is its node id and
+    /// broker epoch.
     pub fn collect(&self, epoch: LeaderEpoch, collector: (NodeId, BrokerEpoch)) -> Drain {
         self.poll_drain(|handover, state, now_ms| handover.collect(state, epoch, collector, now_ms))
     }
 
-    /// Seals until the process ends. It is pending while the replica is busy, and `None` if that
-    /// leads no others.
+    /// Seals the leadership until the process ends, and returns what the followers lack. The result
+    /// is pending while the partition's lock is held, and `None` if this replica leads no others.
     pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
         let stop = |handover: &mut Handover, state: &mut State, now_ms| {
             let missing = handover.stop(state, now_ms)?;
-            // Their lag counts from before the stop, and would end the wait for them early.
+            // The followers' lag is measured from before the stop, so it could remove them from the
+            // ISR and end the wait for them early.
             state.keep_followers(missing.iter().all(|(_, count)| *count > 0));
             Some((state.leader_epoch(), missing))
         };
@@ -63,12 +66,13 @@ impl PlannedHandover<'_> {
         inner.handover.promised(&inner.replica)
     }
 
-    /// Takes what [`Self::promised`] returned before a restart.
+    /// Restores what [`Self::promised`] returned before a restart.
     pub fn restore_promised(&self, promised: Acknowledged) {
         self.0.lock().handover.restore(promised);
     }
 
-    /// Saves what a stop could not hand over, before the replica is removed from this node.
+    /// Quarantines the acknowledged records that a stop could not hand over, before the replica is
+    /// removed from this node.
     pub(super) fn quarantine_stranded(&self, log: &Log) {
         let inner = self.0.lock();
         let promised = inner.handover.promised(&inner.replica);
@@ -97,7 +101,8 @@ impl PlannedHandover<'_> {
         self.0.lock().handover.set_in_minority(is_in_minority);
     }
 
-    /// The leader epoch that is being handed over, and how long a refusal may wait for the next.
+    /// The leader epoch that is being handed over, and how long a refused write may wait for the
+    /// next epoch.
     pub fn handover_pause(&self) -> Option<(LeaderEpoch, Duration)> {
         let (epoch, left_ms) = self.0.lock().handover.pause(self.0.monotonic_ms())?;
         Some((epoch, Duration::from_millis(left_ms)))
@@ -111,7 +116,8 @@ impl PlannedHandover<'_> {
         }
     }
 
-    /// It is pending while the lock is held, and `None` for a replica that has stopped.
+    /// Calls `poll` under the lock. Returns `Pending` if the lock is busy, and `None` if the
+    /// replica has failed.
     fn poll_handover<T>(
         &self,
         poll: impl FnOnce(&mut Handover, &mut State, i64) -> T,
@@ -126,8 +132,8 @@ impl PlannedHandover<'_> {
     }
 }
 
-/// Whether the log has `promised` records from `offset` on. Those of later epochs have replaced
-/// them.
+/// Whether truncating to `offset` would remove `promised` records. Records of a later leader epoch
+/// do not count, because they have replaced the promised ones.
 pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
     let Some((epoch, end)) = promised else { return false };
     offset < end.min(log.epochs().first_after(epoch).unwrap_or_else(|| log.log_end_offset()))
@@ -146,7 +152,8 @@ impl Inner {
     pub(super) fn acks_granted(&self, requested: Acks) -> Option<Acks> {
         match self.handover.intake(&self.replica, || self.clock.monotonic_ms()) {
             Intake::Open => Some(requested),
-            // Nobody would retry it, and the successor may still fetch it.
+            // A write with `acks=0` is let through, because no client would retry it, and the
+            // successor may still fetch it.
             _ if requested == Acks::None => Some(requested),
             Intake::Paused => None,
             Intake::CommitFirst => Some(Acks::All),

@@ -1,11 +1,13 @@
-//! The log start and the compaction horizon of the metadata, applied to one replica (decision 050).
+//! Applies the log start and the compaction horizon from the metadata to one replica (decision
+//! 050). The horizon is the offset below which tombstones and transaction markers may be dropped.
 //!
 //! Invariants:
 //! - A leader serves nothing below the decided log start, and assigns no offset below the horizon.
 //! - A replica drops tombstones and markers only below the horizon.
 //! - A replica continues a log that ends below the horizon only if it copied all of it from the
 //!   current leader, and that leader drops nothing until every follower has passed the horizon.
-//! - No range below the horizon, or below what the replica has compacted, comes from a peer.
+//! - No repair copies a range from a peer that lies below the horizon, or below what the replica
+//!   has compacted.
 
 use super::follow::view_of;
 use super::{DeferredActions, Error, Inner, Partition};
@@ -40,7 +42,8 @@ impl History {
         let start = log.log_start_offset();
         let decided = self.bounds.log_start;
         if start == log.log_end_offset() {
-            // Its records were evicted or deleted, and the rewind has lowered the log start.
+            // The log is empty after eviction or deletion, and the rewind may have lowered the log
+            // start.
             return (decided < start && epoch < rewind.leader_epoch).then_some(decided);
         }
         let from = rewind.end.max(start);
@@ -57,8 +60,8 @@ impl History {
         self.bounds.pointer().map_or(local, |_| self.bounds.start().min(local))
     }
 
-    /// The end of the remote tier, if `log` lacks its last record or has another one there. Only an
-    /// unclean election lets such a log lead.
+    /// The end of the remote tier, if `log` lacks the tier's last record or has a different one
+    /// there. Only an unclean election lets such a log lead.
     fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
         let pointer = self.bounds.pointer()?;
         let is_same = pointer.end <= log.log_end_offset()
@@ -74,8 +77,8 @@ impl History {
         self.bounds.horizon
     }
 
-    /// Whether `log` may lack a tombstone or marker that the leader of `epoch` cannot send any
-    /// more. Asked before each of that leader's responses is appended.
+    /// Whether `log` may lack a tombstone or marker that the leader of `epoch` can no longer send.
+    /// It is called before each response of that leader is appended.
     pub(super) fn is_overtaken(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
         if log.is_pristine() {
             self.copied_in = Some(epoch);
@@ -102,7 +105,7 @@ impl History {
     }
 }
 
-/// A view of a partition for the log start and compaction horizon that all replicas share.
+/// Access to the log start and the compaction horizon that all replicas share.
 #[derive(Debug)]
 pub struct SharedHistory<'a>(&'a Partition);
 
@@ -126,7 +129,8 @@ impl SharedHistory<'_> {
         self.0.finish(DeferredActions { wake, ..DeferredActions::default() });
     }
 
-    /// Applies the decisions of mirrors, before the replica is assigned. May wait for the disk.
+    /// Applies what the metadata says about mirroring: who may write, the fork offset, and any
+    /// rewind. Call it before the replica is assigned. May wait for the disk.
     pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.0.lock();
         inner.history.writers = writers;
@@ -226,8 +230,9 @@ impl SharedHistory<'_> {
         Some(Tombstones { removed_below, applied_below: log.compacted_offset().max(removed_below) })
     }
 
-    /// Gives up this replica's contents, because they differ from those of the others. A leader
-    /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
+    /// Discards this replica's contents, because they differ from those of the others. A leader
+    /// resigns if another replica is in sync. A follower leaves the ISR, quarantines its log, and
+    /// copies the leader's.
     pub fn copy_afresh(&self, reason: &str) {
         let mut inner = self.0.lock();
         let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();

@@ -3,7 +3,7 @@
 use super::Partition;
 use purlin_storage::Log;
 
-/// A view of a partition for the disk space and memory that this replica can give back.
+/// Frees disk space and memory that a replica holds.
 #[derive(Debug)]
 pub struct Holdings<'a>(&'a Partition);
 
@@ -23,7 +23,7 @@ impl Holdings<'_> {
         }
     }
 
-    /// Shrinks the state of producers, and forgets nothing.
+    /// Makes the producer state take less memory, without forgetting any producer.
     pub fn pack_producers(&self) {
         if let Some(log) = &mut self.0.lock().log {
             log.producer_state_mut().pack();

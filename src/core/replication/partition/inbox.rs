@@ -1,15 +1,16 @@
-//! What passes between a partition, the flusher and the other replicas without the partition's
-//! lock.
+//! A mailbox through which flush jobs, flush results and followers' acknowledgements pass without
+//! the partition's lock.
 //!
-//! An append leaves its flush job here, ready for the flusher. The end of that flush and the
-//! followers' acknowledgements wait here until one of them completes a commit ([`short`]).
+//! An append leaves its flush job here for the flusher. The result of that flush and the followers'
+//! acknowledgements wait here until one of them completes a commit ([`short`]).
 //!
 //! Invariants:
-//! - Whoever takes the partition's lock empties the inbox first, so it sees all that has arrived.
-//!   It also takes back a flush job that has not begun, so later appends still share that sync.
+//! - The holder of the partition's lock empties the inbox before or along with its own step, so it
+//!   sees all that has arrived. It also takes back a flush job that has not begun, so that later
+//!   appends share that sync.
 //! - The inbox describes the partition as of the last release of that lock.
 //!
-//! Its own lock is taken after the partition's, and is never held during I/O.
+//! The inbox's lock is taken after the partition's, and is never held during I/O.
 
 use super::Inner;
 use super::follow::FollowerStatus;
@@ -50,13 +51,13 @@ enum Flush {
     Ended(LoggedFlush),
 }
 
-/// What became of a flush that has ended.
+/// What the inbox did with the result of a flush.
 pub(super) enum Posted {
-    /// A leader's commit still waits for its followers.
+    /// The inbox keeps the result, because the leader's commit still waits for its followers.
     Held,
     /// A follower has to send this report to its leader.
     Reported(FlushReport),
-    /// The partition has to take it under its lock.
+    /// The caller has to apply the result under the partition's lock.
     Refused,
 }
 
@@ -115,12 +116,14 @@ impl Inbox {
         }
     }
 
-    /// Gives the replica all that waits, in one step with a flush that has just ended, if any.
+    /// Applies everything that waits to the replica, in one step with `flushed`, the offset of a
+    /// flush that has just ended.
     pub(super) fn deliver(&self, inner: &mut Inner, flushed: Option<Offset>) {
         self.with(|contents| contents.deliver(inner, flushed));
     }
 
-    /// As [`Self::deliver`], with a fetch that was due. Returns whether that was still regular.
+    /// As [`Self::deliver`], with a fetch that may complete a commit. Returns false if the fetch
+    /// could no longer be counted on the fast path.
     pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: News) -> bool {
         self.with(|contents| {
             let is_regular = contents.tally().is_some_and(|tally| tally.add(fetch));
@@ -134,9 +137,9 @@ impl Inbox {
         self.has_mail().then(|| self.with(|contents| contents.end_flush(inner)))?
     }
 
-    /// Precedes each release of the partition's lock: delivers what has arrived meanwhile, prepares
-    /// the flush of a lone append, and describes the partition anew. Returns whether it leads on
-    /// the short path.
+    /// Runs before the partition's lock is released after a change. It delivers what has arrived
+    /// meanwhile, prepares the flush job if only the new append is unflushed, and records the
+    /// partition's role. Returns whether the replica leads on the fast path of `replica::short`.
     pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);

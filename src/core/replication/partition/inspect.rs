@@ -7,11 +7,11 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::{AbortedTransaction, Log, Queueing};
 use serde::{Deserialize, Serialize};
 
-/// Where a replica's log stands.
+/// The offsets of a replica's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub log_start: Offset,
-    /// This replica's cleaner has worked up to here.
+    /// The offset up to which this replica is compacted.
     pub compacted: Offset,
     pub last_stable: Offset,
     pub high_watermark: Offset,
@@ -38,7 +38,8 @@ pub struct Chunk {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// A replica that can be read while it is intact and in one leader epoch.
+/// Access to a replica for the audit. Calls fail unless the replica is intact and in the given
+/// leader epoch.
 #[derive(Debug)]
 pub struct Audited<'a> {
     partition: &'a Partition,

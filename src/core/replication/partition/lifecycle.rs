@@ -54,11 +54,11 @@ pub struct OpenOptions {
 pub struct Assignment {
     /// The leader; [`NodeId::NONE`] if there is none.
     pub leader: NodeId,
-    /// Counts the leaders.
+    /// The leader epoch, which rises with each election.
     pub leader_epoch: LeaderEpoch,
-    /// Counts the changes of replicas and ISR.
+    /// The partition epoch, which rises with each change of the replicas or the ISR.
     pub partition_epoch: PartitionEpoch,
-    /// Every replica with its registration; `None` for a broker that is fenced or unknown.
+    /// Every replica with its broker epoch, which is `None` for a fenced or unknown broker.
     pub replicas: Vec<(NodeId, Option<BrokerEpoch>)>,
     /// The in-sync replicas.
     pub isr: BTreeSet<NodeId>,
@@ -66,7 +66,7 @@ pub struct Assignment {
     pub elr: BTreeSet<NodeId>,
 }
 
-/// How long the end of a partition waits for a flush that is under way.
+/// How long closing or retiring a partition waits for a flush that is under way.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Partition {
@@ -136,7 +136,7 @@ impl Partition {
         let mut inner = self.lock();
         let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
         let leads = leader == node && is_replica;
-        // Only a leader adds a replica to others, once it has every committed record.
+        // A leader adds a replica to its ISR only once that replica has every committed record.
         let is_readmitted =
             isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
         if is_readmitted
@@ -148,7 +148,7 @@ impl Partition {
             inner.rerouted_ms = Some(now_ms);
         }
         if epoch > inner.replica.leader_epoch() {
-            // Another leader may have what this log has.
+            // The new leader may have the records that were about to be truncated.
             inner.promise.end_truncation();
             inner.enter_epoch(leads);
         }
@@ -171,7 +171,7 @@ impl Partition {
             inner.replicas = decided;
         }
         inner.skip_missing_tail();
-        // What sessions know of followers may have been reset.
+        // The followers' progress may have been reset, so their fetch sessions must look again.
         inner.deferred.followers = true;
         self.release(inner);
     }
@@ -188,23 +188,23 @@ impl Partition {
         self.release(inner);
     }
 
-    /// The controller refused, for certain, the ISR that was asked for at `partition_epoch`. Not to
-    /// be called when the result is unknown, nor when the refusal says that the partition epoch is
-    /// old: see [`Input::IsrRefused`].
+    /// Reports that the controller definitely refused the ISR that was proposed at
+    /// `partition_epoch`. Do not call it if the result is unknown, or if the refusal was for an old
+    /// partition epoch: see [`Input::IsrRefused`].
     pub fn isr_refused(&self, partition_epoch: PartitionEpoch) {
         self.change(|inner| inner.step(Input::IsrRefused { partition_epoch }));
     }
 
-    /// Lets followers that fell behind leave the ISR, and those that caught up join it. Called now
-    /// and then, well more often than `replica.lag.time.max.ms`.
+    /// Lets followers that fell behind leave the ISR, and those that caught up join it. It must be
+    /// called much more often than `replica.lag.time.max.ms`.
     pub fn tick(&self) {
         let now_ms = self.monotonic_ms();
         self.change(|inner| inner.step(Input::Tick { now_ms }));
         self.retry_flush();
     }
 
-    /// Repeats a flush that found no file descriptor, and reports a failed background sync or a
-    /// panic.
+    /// Repeats a flush that was postponed for lack of a file descriptor or of space. Also reports a
+    /// failed background sync, or a panic under the lock.
     pub fn retry_flush(&self) {
         let mut inner = self.lock();
         let flush = inner.condition.take_postponed_flush()
@@ -253,8 +253,8 @@ impl Partition {
         let result = log.remove_deleted(now, high_watermark).map_err(Error::from);
         let start = log.log_start_offset();
         if result.is_err() {
-            // What cannot be read just now may be read later; what cannot be written
-            // or removed has failed the log.
+            // A failed read may succeed later. A failed write or removal has failed the log, which
+            // stops the replica.
             inner.fail_if_log_did();
         } else if start != before {
             inner.start_raised(start);
@@ -266,8 +266,8 @@ impl Partition {
         result
     }
 
-    /// Flushes and closes the log. Everyone who waits is told that this node does not lead. The
-    /// values are what the last checkpoint should say; `None` when it was closed before.
+    /// Flushes and closes the log. Waiting requests fail with `NotLeader`. Returns what the last
+    /// checkpoint should record, or `None` if the log was already closed.
     ///
     /// # Errors
     /// When the log cannot be flushed, or its storage had failed before.
@@ -287,17 +287,17 @@ impl Partition {
         Ok(Some(Checkpoint { flushed, high_watermark, log_start, compacted }))
     }
 
-    /// Takes the log away, because the topic is deleted or moved elsewhere. Everyone who waits is
-    /// told that this node does not lead. What to do with the directory is the node's affair.
+    /// Drops the log, because the topic is deleted or the replica has moved. Waiting requests fail
+    /// with `NotLeader`. The node decides what becomes of the directory.
     pub fn retire(&self) {
         if let Some(log) = self.take_log() {
             self.handover().quarantine_stranded(&log);
         }
     }
 
-    /// Takes the log, once no flush of it is under way. An unfinished one could report an error
-    /// that a later sync of the same file would not repeat, or write into the directory of a
-    /// partition that is made anew under this name.
+    /// Takes the log once no flush of it is under way, or after `FLUSH_TIMEOUT`. An unfinished
+    /// flush could consume an error that a later sync of the same file would not report again, or
+    /// write into the directory of a new partition with this name.
     fn take_log(&self) -> Option<Log> {
         let begun = Instant::now();
         let log = loop {

@@ -1,4 +1,5 @@
-//! What a replica must not conclude from its own log alone (decision 010).
+//! Tracks where a replica's own log is no reliable evidence of what was committed, such as after a
+//! restart, corruption or a missed election (decision 010).
 
 use super::{Inner, Partition};
 use crate::replica::{self, FetchClaim};
@@ -16,7 +17,8 @@ pub(super) struct LogTrust {
     missed_election: bool,
     /// Recovery derived the epochs from batches, of which some were corrupt.
     was_corrupt: bool,
-    /// Records below this are from before the log was opened, and may be committed unknowingly.
+    /// The records below this offset predate the opening of the log. They may be committed although
+    /// the local high watermark does not say so.
     recovered_end: Offset,
     /// The leader epoch in which the records above the high watermark were last verified.
     tail_verified_in: Option<LeaderEpoch>,
@@ -66,9 +68,9 @@ impl LogTrust {
         replica::unrecorded(epoch, recorded, end_of, |end| log.epochs().epoch_for(end.plus(-1)))
     }
 
-    /// Whether recovery has left nothing but corrupt ranges at `offsets`, and no file proves their
-    /// epochs. They hide the epochs that began there, so a leader that has those records rejects
-    /// them too.
+    /// Whether recovery left only corrupt ranges at `offsets`, and no file proves their leader
+    /// epochs. Such holes hide the epochs that began in them, so even a leader that has those
+    /// records reports a divergence.
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_corrupt
             && self.was_recovered(offsets.start)
@@ -76,8 +78,9 @@ impl LogTrust {
             && spawn::in_place(|| log.corrupt_ranges().is_corrupt_throughout(offsets))
     }
 
-    /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
-    /// epoch than the follower's follows the range, and no file proves where it began.
+    /// The start of a corrupt range that keeps this leader from checking a follower's log. That is
+    /// so if the range is followed by a newer epoch than the follower's, and no file proves where
+    /// that epoch began.
     pub(super) fn hidden_epoch(&self, log: &Log, claim: &FetchClaim) -> Option<Offset> {
         if !claim.last_epoch.is_known() || Mutant::HiddenEpochIgnored.is_active() {
             return None;
@@ -91,7 +94,7 @@ impl LogTrust {
         });
         let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
         let mut from = hole.map(|hole| hole.from).or(reported)?;
-        // Holes end at a segment's end, so one corrupt range can be several.
+        // A hole never crosses a segment's end, so one corrupt range can consist of several holes.
         while let Some(earlier) = log
             .corrupt_ranges()
             .holes()
@@ -103,7 +106,7 @@ impl LogTrust {
     }
 }
 
-/// A view of a partition for the commits that the metadata has to record.
+/// Access to the commits that the metadata has to record.
 #[derive(Debug)]
 pub struct Commits<'a>(&'a Partition);
 

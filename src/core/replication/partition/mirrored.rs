@@ -1,4 +1,4 @@
-//! What a mirror tells the retention of its copy.
+//! The log start of a mirrored partition's source, which limits the retention of the copy.
 
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -15,7 +15,7 @@
 //!               +-- high watermark --+
 //! ```
 //!
-//! Tasks beside that path have their own views, such as [`Partition::handover`].
+//! Work outside that path goes through views of the partition, such as [`Partition::handover`].
 //!
 //! Invariants:
 //! - Leadership is checked under the same lock as the append or read that it allows.
@@ -150,7 +150,7 @@ pub struct Partition {
     pub point: point::Point,
     pub settled: share::Settled,
     pub source_start: mirrored::SourceStart,
-    /// The runs of the cleaner.
+    /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
@@ -197,11 +197,11 @@ struct DeferredActions {
     /// The bytes that were appended under this hold of the lock.
     appended_bytes: u64,
     wake: bool,
-    /// Consumers have been told already, under the lock.
+    /// Whether `changes` was already announced under the lock, so that `wake` need not repeat that.
     is_announced: bool,
-    /// The one batch that a leader has appended.
+    /// The batch that a leader appended under this hold of the lock. A second one sets `followers`.
     batch: Option<Batch>,
-    /// There is something else that followers wait for: more records, another leadership or ISR.
+    /// Whether followers have other news than `batch`: more records, a new leadership or a new ISR.
     followers: bool,
     /// The ISR change request. It is boxed, because every release of the lock moves this struct.
     isr: Option<Box<IsrProposal>>,
@@ -235,7 +235,8 @@ enum Order {
         unclean: bool,
     },
     RaiseStart(Offset),
-    /// As `Restart`, because compaction has overtaken the log. It holds nothing to quarantine.
+    /// Restarts the log at `at`, because it ends below the compaction horizon. Unlike `Restart`, it
+    /// never quarantines records.
     CopyAfresh {
         at: Offset,
     },
@@ -266,8 +267,8 @@ impl Partition {
         self.lock().replica.leader().is_some()
     }
 
-    /// How many offsets each follower is behind the log end, as far as it was heard of in this
-    /// leader epoch. Empty on a follower.
+    /// How many offsets each follower is behind the log end. A follower that has not fetched in
+    /// this leader epoch is left out. Empty on a follower.
     #[must_use]
     pub fn follower_lags(&self) -> Vec<(NodeId, i64)> {
         let inner = self.lock();
@@ -286,7 +287,7 @@ impl Partition {
         self.lock().condition.failure().map(str::to_owned)
     }
 
-    /// Looks at the log under the lock; the default once it is closed.
+    /// Calls `inspect` under the lock. Returns the default value if the log is closed.
     pub fn inspect_log<T: Default>(&self, inspect: impl FnOnce(&Log) -> T) -> T {
         self.lock().log.as_ref().map(inspect).unwrap_or_default()
     }
@@ -297,7 +298,7 @@ impl Partition {
         self.inspect_log(Log::size_bytes)
     }
 
-    /// The producers that the log remembers; leader only, as Kafka has it.
+    /// The producers that the log remembers. As in Kafka, only the leader lists them.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Storage`].
@@ -324,7 +325,7 @@ impl Partition {
         }
     }
 
-    /// The lock, for a caller that empties the inbox along with its own step.
+    /// Takes the lock without emptying the inbox. The caller does that along with its own step.
     fn lock_for_mail(&self) -> MutexGuard<'_, Inner> {
         self.enter(spawn::lock_in_place(&self.inner))
     }
@@ -334,7 +335,8 @@ impl Partition {
         spawn::lock_briefly(&self.inner).map(|locked| self.enter(locked))
     }
 
-    /// After a panic under the lock the state may be half changed, so the replica is stopped.
+    /// Completes taking the lock. If it is poisoned, the state may be half changed, so the replica
+    /// is stopped.
     fn enter<'a>(&self, locked: LockResult<MutexGuard<'a, Inner>>) -> MutexGuard<'a, Inner> {
         #[cfg(test)]
         tests::touches::note_lock();
@@ -358,7 +360,7 @@ impl Partition {
         }
     }
 
-    /// Gives up the lock after a change, and does what the change has left to do.
+    /// Releases the lock after a change, and then runs the deferred actions.
     fn release(&self, mut inner: MutexGuard<'_, Inner>) {
         let is_short = self.inbox.renew(&mut inner, self.node);
         let mut deferred = std::mem::take(&mut inner.deferred);
@@ -382,7 +384,7 @@ impl Partition {
         self.clock.monotonic_ms()
     }
 
-    /// Does what must be done without the lock.
+    /// Runs deferred actions. The caller must not hold the lock.
     fn finish(&self, deferred: DeferredActions) {
         self.finish_with(deferred, None);
     }
@@ -433,7 +435,7 @@ impl Inner {
         if is_tick { self.run(rule) } else { self.step_by(rule) }
     }
 
-    /// As [`Self::step`], for any rule. The partition is then active.
+    /// As [`Self::step`], for any rule. It also marks the partition as active.
     fn step_by(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.run(rule);
@@ -519,7 +521,7 @@ impl Inner {
         self.deferred.wake = true;
     }
 
-    /// Stops the replica. The node reopens it if `error` says nothing against the disk.
+    /// Stops the replica after a storage error. The node reopens it unless the disk is at fault.
     fn fail_with(&mut self, error: &purlin_storage::Error) {
         let disk_works = matches!((&self.log, error), (Some(log), purlin_storage::Error::Io { source, .. }) if log.home().reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
@@ -555,8 +557,8 @@ impl Inner {
     /// The log, if this node leads and agrees with the caller about the epoch. An epoch of -1
     /// (and any other negative one) asks for no check.
     ///
-    /// Rules of KIP-320: an older epoch than ours is fenced, a newer one means that we have not
-    /// heard yet.
+    /// As in KIP-320, an epoch that is older than this replica's is fenced, and a newer one is
+    /// unknown.
     fn led_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
         self.check_leader(current_leader_epoch)?;
         self.log.as_ref().ok_or(Error::NotLeader)

@@ -1,4 +1,4 @@
-//! Positions: the offsets of a partition, look-up by time and by epoch, DeleteRecords.
+//! Offset look-ups for ListOffsets and OffsetForLeaderEpoch, and the checks of DeleteRecords.
 
 use super::tiers::Evicted;
 use super::{Error, Inner, Isolation, Partition};
@@ -16,11 +16,11 @@ pub struct Offsets {
     pub last_stable: Offset,
     /// Where `read_uncommitted` consumers stop.
     pub high_watermark: Offset,
-    /// Everything below is on this node's disk.
+    /// Every record below this offset is on this node's disk.
     pub flushed: Offset,
     /// Where the next record goes.
     pub log_end: Offset,
-    /// The newest leader epoch heard of.
+    /// The newest leader epoch that this replica knows.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -44,7 +44,7 @@ pub enum OffsetSpec {
 }
 
 impl OffsetSpec {
-    /// Reads the number on the wire; nothing for negative numbers without a meaning.
+    /// Parses the `timestamp` field of a request. Returns `None` for an unknown negative value.
     #[must_use]
     pub fn from_wire(timestamp: i64) -> Option<Self> {
         match timestamp {
@@ -72,8 +72,8 @@ pub struct ListedOffset {
 }
 
 impl ListedOffset {
-    /// "There is no such record": all fields -1, which clients know; other negative numbers make
-    /// the Java client throw.
+    /// The result if there is no such record. All fields are -1, because other negative numbers
+    /// make the Java client throw.
     pub const NOTHING: Self = Self {
         offset: Offset::NONE,
         timestamp: TimestampMs::NONE,
@@ -127,7 +127,7 @@ impl Partition {
     }
 
     /// Where `requested_epoch` ends in this log: the largest epoch not above it, and the offset at
-    /// which the next one begins (KIP-101, KIP-279). "None" for both when undefined.
+    /// which the next one begins (KIP-101, KIP-279). Both are -1 if that is undefined.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`].
@@ -233,8 +233,8 @@ impl Inner {
         }
     }
 
-    /// A bare position: without a timestamp, with its own epoch. The offset after the last record
-    /// belongs to the current epoch.
+    /// The result for `offset`, with its leader epoch and without a timestamp. The offset after the
+    /// last record belongs to the current epoch.
     fn at(&self, log: &Log, offset: Offset) -> ListedOffset {
         let own = match self.history.bounds().pointer() {
             Some(pointer) if offset < log.log_start_offset() => Some(pointer.epoch_at(offset)),

@@ -20,7 +20,8 @@ pub struct Point(Mutex<PointState>);
 #[derive(Debug, Default)]
 struct PointState {
     hold: Weak<()>,
-    /// With the leader epoch in which it matched the log, and its cluster's prefix.
+    /// The snapshot that repairs may read, with the leader epoch in which it matched the log, and
+    /// the cluster id under which it is stored.
     snapshot: Option<Box<(LeaderEpoch, ClusterId, Snapshot)>>,
 }
 

@@ -9,7 +9,7 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 #[derive(Debug, Default)]
 pub(super) struct Progress(Option<Mark>);
 
-/// One write that is not committed. The next is marked once it is.
+/// The log end whose commit is being timed. A new mark is set once this one is committed.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     epoch: LeaderEpoch,
@@ -21,7 +21,8 @@ struct Mark {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     pub waited_ms: i64,
-    /// The replicas that have not confirmed them. It may be the leader's own disk.
+    /// The replicas that have not confirmed the writes. The leader is among them if its own flush
+    /// is late.
     pub awaited: Vec<NodeId>,
 }
 
@@ -63,8 +64,8 @@ impl Progress {
 }
 
 impl Partition {
-    /// The writes that have waited at least this long on this leader. None below the minimum ISR,
-    /// where new writes are rejected instead.
+    /// The stall of this leader, if writes have waited at least `waited_ms_min`. `None` below the
+    /// minimum ISR, where new writes are rejected instead.
     pub fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
         let inner = self.lock();
         inner

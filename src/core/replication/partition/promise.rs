@@ -1,4 +1,5 @@
-//! What the node's checkpoint files promise of a log: everything below an offset is on disk. Pure.
+//! Tracks the *promise* of the node's checkpoint files: the offset below which they say that a log
+//! is on disk. This module does no I/O.
 //!
 //! Invariant: a log is truncated below the promise only after the files have promised less.
 //! Otherwise a power loss during the truncation would look like a loss of records.
@@ -18,7 +19,7 @@ impl Promise {
         Self { checkpointed, truncation: None }
     }
 
-    /// What the next checkpoint may promise of a log with this recovery point, or of a closed one.
+    /// What the next checkpoint may promise. `recovery_point` is `None` if the log is closed.
     pub(super) fn next(&self, recovery_point: Option<Offset>) -> Offset {
         let point = recovery_point.unwrap_or(self.checkpointed);
         self.truncation.map_or(point, |to| to.min(point))
@@ -32,7 +33,8 @@ impl Promise {
         offset < self.checkpointed
     }
 
-    /// Whether a truncation has to be announced, and the files written, first.
+    /// Whether a truncation to `to` must first be announced, so that the checkpoint files are
+    /// lowered.
     pub(super) fn forbids(&self, to: Offset) -> bool {
         self.exceeds(to) && self.truncation.is_none_or(|announced| to < announced)
     }

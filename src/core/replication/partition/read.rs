@@ -1,5 +1,5 @@
-//! Reading: from the tail cache or the page cache at once, or from the disk away from the async
-//! workers.
+//! Consumers' reads. Records in the tail cache or the page cache are returned at once. Others are
+//! read from the disk outside the async workers.
 
 use super::tiers::Admit;
 use super::{Error, Inner, Partition};
@@ -35,13 +35,13 @@ impl Isolation {
 pub struct ReadRequest {
     /// The first offset wanted. The whole batch that holds it is returned.
     pub offset: Offset,
-    /// Bytes wanted at most.
+    /// The size limit of the response, in bytes.
     pub bytes_max: usize,
     /// Return the first batch even if it is larger than `bytes_max`.
     pub at_least_one: bool,
     /// Where to stop.
     pub isolation: Isolation,
-    /// The leader epoch that the reader believes in; negative asks for no check.
+    /// The leader epoch that the reader knows. A negative one is not checked.
     pub current_leader_epoch: LeaderEpoch,
 }
 
@@ -132,9 +132,9 @@ impl Partition {
         Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
-    /// The replica that a consumer in `rack` should read from `offset` on (KIP-392): in its rack,
-    /// in sync, and with the most of the log. `None` for this node, which leads; also when no other
-    /// is better, or this node does not lead.
+    /// The replica from which a consumer in `rack` should read at `offset` (KIP-392): the in-sync
+    /// follower in that rack with the longest log. `None` if the leader is in that rack, if no
+    /// follower qualifies, or if this node does not lead.
     #[must_use]
     pub fn preferred_read_replica(
         &self,
@@ -180,7 +180,7 @@ impl Partition {
         self.reads_for(Audience::Consumer).load(records).await
     }
 
-    /// The batches of a plan, and the plan again.
+    /// Executes a plan on a blocking thread, and returns it with its batches.
     async fn load_cold(&self, plan: ReadPlan) -> Result<(ReadPlan, Bytes), Error> {
         let read = move || {
             let result = plan.execute();
@@ -200,7 +200,8 @@ impl Partition {
     }
 }
 
-/// A partition as one audience reads it.
+/// A partition's reads on behalf of one `Audience`, which decides how batches without records are
+/// treated.
 #[derive(Debug, Clone, Copy)]
 pub struct Reads<'a> {
     partition: &'a Partition,
@@ -238,8 +239,8 @@ impl<'a> Reads<'a> {
         Ok(if self.cursors.is_some() { response } else { response.joined() })
     }
 
-    /// As [`Self::load`], but shares what the tail cache holds, and streams what the page cache
-    /// does.
+    /// As [`Self::load`], but avoids copies: batches in the tail cache are shared, and those in the
+    /// page cache are streamed.
     pub async fn load_parts(self, records: Records) -> Result<Outgoing, Error> {
         if let (Records::Cold(plan), Some(cursors)) = (&records, self.cursors) {
             if let Some(shared) = plan.share() {
@@ -327,8 +328,8 @@ impl Inner {
         Ok(log)
     }
 
-    /// Reads below the high watermark. Several cached batches stay a plan, so that none is copied
-    /// here.
+    /// Reads below the high watermark. Several cached batches are returned as a plan, so that they
+    /// are not copied under the lock.
     pub(super) fn read(
         &self,
         log: &Log,
@@ -393,7 +394,8 @@ impl Inner {
         })
     }
 
-    /// The log, if this node follows and agrees with the caller about the epoch (KIP-320).
+    /// The log in any role, if this replica agrees with the caller about the leader epoch
+    /// (KIP-320).
     pub(super) fn copied_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
         match self.check_leader(current_leader_epoch) {
             Ok(()) | Err(Error::NotLeader) => {}

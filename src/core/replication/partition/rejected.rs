@@ -16,7 +16,7 @@ use purlin_storage::limits::PRODUCER_BATCHES_KEPT;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Rejected batches that one shard remembers at least. It holds at most twice as many.
+/// The size of each of a shard's two maps. When the newer one is full, the older one is dropped.
 const REJECTED_BATCHES_KEPT: usize = 2_048;
 
 /// Shards of a node's rejected batches, by producer id.
@@ -25,8 +25,9 @@ const REJECTED_SHARDS: usize = 16;
 /// Milliseconds after an election or an outage in which a batch may still go to the wrong node.
 const REROUTING_MS: i64 = 30_000;
 
-/// Times that a batch waits for an earlier one of a producer that the log does not know. That one
-/// may instead have expired, and some clients retry only three times.
+/// How often a batch is held back for an earlier one if the log does not know its producer. The
+/// limit is low, because the earlier batch may have expired, and some clients retry only three
+/// times.
 const UNKNOWN_PRODUCER_HOLDS: usize = 2;
 
 /// A topic as a request names it. The node may not know it yet.
@@ -47,7 +48,8 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// `None` for a batch without a producer, or with an idempotency key: no other follows that.
+    /// Returns `None` for a batch without a producer id, or with an idempotency key, because no
+    /// other batch depends on those.
     pub fn of(topic: &Topic, index: PartitionIndex, header: &BatchHeader) -> Option<Self> {
         (header.has_producer() && !header.has_idempotency_key()).then_some(())?;
         let key = (header.producer_id, header.producer_epoch, index, topic.clone());
@@ -63,27 +65,31 @@ pub struct Rejected {
     rerouting_until_ms: AtomicI64,
 }
 
-/// A retry usually goes to another node, so most entries end by eviction of the older map.
+/// The gaps of some producers. A retry usually goes to another node, so most entries are removed
+/// only when the older map is dropped.
 #[derive(Debug, Default)]
 struct Shard {
     recent: BTreeMap<Key, Gap>,
     older: BTreeMap<Key, Gap>,
 }
 
+/// The sequences that a producer has to send again, and the error for the batches behind them.
 #[derive(Debug)]
 struct Gap {
     first: Sequence,
     last: Sequence,
     code: ErrorCode,
-    /// The first batch that was held back since `first` was seen, and how often. It passes in the
-    /// end, because a producer may have dropped the rejected one.
+    /// The sequence of the first batch that was held back since `first` was seen, and how often it
+    /// was. It passes after `holds_max` times, because the producer may have dropped the rejected
+    /// batch.
     held: Option<(Sequence, usize)>,
     holds_max: usize,
-    /// Holds of any batch since then. The producer may drop the first held one too.
+    /// How often any batch was held back since then. That is limited too, because the producer may
+    /// also drop the first held batch.
     all_holds: usize,
 }
 
-/// Sequences wrap around at 2^31.
+/// Whether `one` comes after `other`. Sequences wrap around at 2^31.
 fn is_after(one: Sequence, other: Sequence) -> bool {
     (1..i32::MAX / 2).contains(&(one.0.wrapping_sub(other.0) & i32::MAX))
 }
@@ -160,7 +166,8 @@ impl Rejected {
         is_rerouted.then_some(first)
     }
 
-    /// Notes that a node is, or may be, without a quorum. It then names stand-ins as leaders.
+    /// Notes that a node is, or may be, without a quorum. Such a node names stand-ins as leaders,
+    /// so clients may send batches to the wrong node.
     pub fn note_outage(&self, monotonic_ms: i64) {
         self.rerouting_until_ms.store(monotonic_ms + REROUTING_MS, Ordering::Relaxed);
     }
@@ -203,7 +210,8 @@ impl Rejected {
     }
 }
 
-/// A code that every client retries, and that says that nothing was appended.
+/// The error for the batches behind a rejected one. Every client retries it, and it means that
+/// nothing was appended.
 fn code_behind(first: ErrorCode) -> ErrorCode {
     match first {
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => first,

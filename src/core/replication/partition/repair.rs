@@ -14,7 +14,8 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_rpc::replica::{RangeRequest, ReplicaError};
 use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 
-/// What opening a segment counts for against the scrub rate, so that many small logs are paced too.
+/// The bytes that opening a segment is charged against the scrub rate, so that many small logs are
+/// paced too.
 const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
 impl Partition {
@@ -91,7 +92,8 @@ impl Partition {
             bytes += header.total_bytes();
         }
         batches.truncate(bytes);
-        // Only the leader passes a loss on: what a follower gave up, another may still have.
+        // Only the leader may report records as lost. What a follower has lost, another replica may
+        // still have.
         let has_loss = (batches.is_empty() && !is_compacted)
             || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
         if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
@@ -127,7 +129,8 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// A leader that cannot mend its own files yields to an in-sync replica.
+    /// Handles a failed repair: a leader yields to an in-sync replica, unless it only lacked
+    /// resources.
     fn cannot_serve(&self, from: Offset, error: purlin_storage::Error) -> Error {
         if !error.is_shortage() {
             self.0.change(|inner| inner.yield_leadership(from));
@@ -219,8 +222,9 @@ impl Repair<'_> {
 
     /// Fetches a range, or begins the fallback if it may end inside a batch of the leader.
     ///
-    /// A follower's hole can hide a divergent epoch, so only an intact batch after it proves that
-    /// it ends where a batch of the leader does. Release 0.1.4 calls a range empty that does not.
+    /// A follower's hole can hide a divergent epoch, so only an intact batch after the hole proves
+    /// that it ends on one of the leader's batch boundaries. A peer of release 0.1.4 reports a
+    /// range as empty if it does not.
     fn fetch_unless_split(
         &self,
         request: &RangeRequest,
@@ -281,12 +285,13 @@ impl Repair<'_> {
         self.change_log(|log| log.finish_repair(job))
     }
 
-    /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
+    /// Resigns if the electable followers are all stuck before the end of this hole. They cannot
+    /// copy past it, so nothing more would be committed.
     fn yield_if_uncommitted(&self, hole: purlin_storage::CorruptRange) {
         let mut inner = self.0.lock();
         let Some(leader) = inner.replica.leader() else { return };
-        // An electable replica has every committed record, so one that ends before the hole
-        // does proves that the rest is uncommitted, whatever this leader knows.
+        // An electable replica has every committed record. If its log ends before the hole does,
+        // the rest of the hole is uncommitted.
         let high_watermark = inner.replica.high_watermark();
         let is_alone = leader.isr().len() == 1;
         let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };

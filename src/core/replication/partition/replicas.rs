@@ -1,4 +1,4 @@
-//! A partition's replicas as the metadata last decided them, whatever this one's role. Pure.
+//! A partition's replicas as the metadata last listed them, whatever this replica's role.
 
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
@@ -37,12 +37,12 @@ impl Replicas {
         self.isr.len() == self.count
     }
 
-    /// Whether another replica has a copy. `None` while one is being added, or all others lag.
+    /// Whether another replica has a copy. `None` if there are others, but none of them is in sync.
     pub(super) fn has_peers(&self) -> Option<bool> {
         (self.count == 1 || self.isr.len() > 1).then_some(self.are_several())
     }
 
-    /// Whether writes go on without `node`.
+    /// Whether the ISR would still meet its minimum without `node`.
     pub(super) fn can_spare(&self, node: NodeId, min_insync_replicas: usize) -> bool {
         !self.is_in_sync(node) || self.isr.len() > min_insync_replicas.min(self.count).max(1)
     }

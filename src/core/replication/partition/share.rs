@@ -1,4 +1,4 @@
-//! What the delivery of share groups needs of a partition.
+//! The operations on a partition that share groups need.
 
 use super::{Acks, Appended, Error, Offsets, Partition};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ impl Partition {
         })
     }
 
-    /// The offsets, if this node leads in `epoch`, or in any if that is negative.
+    /// The offsets, if this node leads in `epoch`. A negative epoch is not checked.
     pub fn led_offsets(&self, epoch: LeaderEpoch) -> Result<Offsets, Error> {
         let inner = self.lock();
         Ok(inner.offsets(inner.led_log(epoch)?))

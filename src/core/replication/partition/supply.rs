@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 pub struct ReplicaFetch {
     /// The follower, and the end of its log.
     pub claim: FetchClaim,
-    /// Everything below is on the follower's disk.
+    /// Every record below this offset is on the follower's disk.
     pub flushed: Offset,
     /// Where the follower's log starts.
     pub log_start: Offset,
-    /// Bytes wanted at most.
+    /// The size limit of the records, in bytes.
     pub bytes_max: usize,
     /// Return the first batch even if it is larger than `bytes_max`.
     pub at_least_one: bool,
@@ -28,7 +28,7 @@ pub struct ReplicaFetch {
     pub fresh: bool,
 }
 
-/// What a leader has for a follower.
+/// A leader's response to one partition of a follower's fetch.
 #[derive(Debug)]
 pub enum ReplicaFetchResult {
     /// The next batches, up to the log end; none when the follower has everything.
@@ -60,7 +60,7 @@ pub enum ReplicaFetchResult {
 /// The batches of a follower's read.
 #[derive(Debug)]
 pub enum ReplicaRecords {
-    /// From the tail cache, as they were appended, not joined.
+    /// The batches come from the tail cache, each in the buffer in which it was appended.
     Ready(Vec<Bytes>),
     /// They lie on disk: [`ReadPlan::execute`] fetches them.
     Cold(ReadPlan),
@@ -120,7 +120,7 @@ impl Supply {
 pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
 
 impl FollowerStarts {
-    /// Returns whether this is news.
+    /// Records the follower's log start, and returns whether it has changed.
     fn note(&mut self, fetch: &ReplicaFetch) -> bool {
         let reported = (fetch.claim.leader_epoch, fetch.log_start);
         self.0.insert(fetch.claim.follower, reported) != Some(reported)
@@ -134,7 +134,7 @@ impl FollowerStarts {
     }
 }
 
-/// A view of a partition for the leader's handling of its followers' fetches and reports.
+/// The leader's handling of its followers' fetches and reports.
 #[derive(Debug)]
 pub struct Followers<'a>(&'a Partition);
 
@@ -147,17 +147,18 @@ impl Partition {
 }
 
 impl Followers<'_> {
-    /// The producers that a follower misses if it restarts at the local start.
+    /// The snapshot of producer state below `start`, which a follower needs if it restarts its log
+    /// there.
     pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
         let inner = self.0.lock();
         inner.log.as_ref()?.producer_state().snapshot_below(start).map(Bytes::from)
     }
 
-    /// Serves one follower's fetch, and counts what it says of itself if its log agrees with
-    /// this one. Never waits for the disk's contents.
+    /// Serves one follower's fetch. If its log agrees with this one, its position counts towards
+    /// the high watermark. Never waits for a read from the disk.
     ///
     /// # Errors
-    /// What the follower is told; nothing was counted then.
+    /// The error for the follower. Its position was not counted then.
     pub fn fetch_as_replica(
         &self,
         fetch: &ReplicaFetch,
@@ -180,8 +181,8 @@ impl Followers<'_> {
         supply
     }
 
-    /// Counts a fetch that only acknowledges records, and takes the lock only if it completes a
-    /// commit. After `false` nothing is counted, and the fetch needs [`Self::fetch_from`].
+    /// Counts a fetch that only acknowledges records, and takes the lock only if that completes a
+    /// commit. If it returns false, nothing was counted, and the fetch needs [`Self::fetch_from`].
     pub(super) fn count_acknowledgement(&self, fetch: News) -> bool {
         match self.0.inbox.post_fetch(fetch) {
             Tallied::Held => true,
@@ -195,8 +196,8 @@ impl Followers<'_> {
         }
     }
 
-    /// The least log start offset of this leader and of these followers, as far as they told it in
-    /// this epoch: what lies below is gone from all of them (the low watermark of KIP-107).
+    /// The low watermark of KIP-107: the lowest log start among this leader and `replicas`. A
+    /// follower that has not reported one in this leader epoch counts as zero.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Storage`].
@@ -209,10 +210,11 @@ impl Followers<'_> {
         Ok(starts.fold(own, Offset::min))
     }
 
-    /// Takes a follower's word that more of its log is on its disk.
+    /// Applies a follower's report that more of its log is on disk.
     ///
     /// # Errors
-    /// When the word is of another leadership, or of a registration that is not current.
+    /// If the report has another leader epoch or an old broker epoch, or if the follower has to
+    /// fetch first.
     pub fn report_from_replica(
         &self,
         follower: NodeId,
@@ -226,7 +228,8 @@ impl Followers<'_> {
         let mut inner = self.0.lock();
         inner.check_replica(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
-        // The rules would not count it, and an idle follower has nothing more to report.
+        // The rules would ignore the report, and an idle follower would send no other, so it is
+        // told to fetch.
         if progress.is_none_or(|progress| !progress.accepts_reports()) {
             return Err(ReplicaError::NameAgain);
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Idle partitions that one sweep looks at.
+/// The least number of partitions that one sweep visits besides the active ones.
 const SWEEP_PARTITIONS_MIN: usize = 1_000;
 
 /// All partitions of this node, by name and by topic id. A name and an id always lead to the same
@@ -23,7 +23,7 @@ const SWEEP_PARTITIONS_MIN: usize = 1_000;
 #[derive(Debug)]
 pub struct Table {
     inner: RwLock<Inner>,
-    /// Counts the insertions, for those who wait for one.
+    /// Counts the insertions, so that `wait_for` can wait for one.
     version: watch::Sender<u64>,
     remote: Arc<ReaderSlot>,
     rejected: Box<Rejected>,
@@ -94,7 +94,7 @@ impl Table {
     pub fn active(&self) -> Vec<Arc<Partition>> {
         let inner = self.inner.read();
         let mut found = Vec::new();
-        // A removed partition may have woken up.
+        // A partition that was removed from the table may have marked itself active since.
         self.active.keys().retain(|key| {
             let partition = inner.by_id.get(key);
             found.extend(partition.cloned());
@@ -108,13 +108,15 @@ impl Table {
         !self.active.keys().is_empty()
     }
 
-    /// [`Self::active`], and a few of the others in turn: for faults that readers only flag.
+    /// [`Self::active`], and the next slice of the resting partitions. A reader only flags the
+    /// faults that it finds, so resting partitions need a visit too.
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
         let mut found = self.active();
         let inner = self.inner.read();
         let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
         let next = inner.ids.range((after, Bound::Unbounded));
-        // A longer pass comes less often.
+        // With many active partitions, passes take longer and come less often, so each takes a
+        // larger slice.
         let count = SWEEP_PARTITIONS_MIN.max(found.len());
         let keys = Vec::from_iter(next.take(count));
         sweep.0 = keys.get(count - 1).map(|last| **last);

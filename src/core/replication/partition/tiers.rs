@@ -25,7 +25,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
 
-/// Blocks without records that one read skips.
+/// The most blocks without records that one read skips.
 const EMPTY_BLOCKS_MAX: usize = 8;
 
 /// Holds a node's reader. It is empty at first, because partitions open before tiering starts.
@@ -145,7 +145,8 @@ impl TieredLog<'_> {
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
-    /// The first batches of a range. Below the horizon, they could bring back a deleted value.
+    /// The first batches of a range from the restore point's snapshot. It is not used below the
+    /// compaction horizon, where it could bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) = self.0.point.snapshot()?;
         let first = self.0.history().horizon()?.offset.max(pointer.first.0);
@@ -154,8 +155,8 @@ impl TieredLog<'_> {
         self.0.tiers.reader().ok()?.read_snapshot(self.at(pointer), prefix, offsets).await
     }
 
-    /// Reads from the tier that has the offset. While remote records are on their way, the response
-    /// is empty and comes with their download.
+    /// Reads from the tier that has the offset. While remote records are being downloaded, the
+    /// response is empty, and comes with a `Miss` to wait for.
     pub(super) fn read_tiers(
         self,
         admit: Admit,
@@ -247,8 +248,9 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Refines the end of an epoch that the local log no longer has. If the bucket is slow, the
-    /// local start stands in for it, which makes no reader of committed records rewind.
+    /// Looks up the end of a leader epoch in the remote tier, if the local log no longer has it. If
+    /// the bucket fails or is slow, `local` is returned, which makes no reader of committed records
+    /// rewind.
     pub async fn epoch_end_in_tiers(
         self,
         requested: LeaderEpoch,
@@ -268,7 +270,7 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Makes health report a remote offset until it can be read.
+    /// Records a failed remote read, which health reports until that offset can be read.
     pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
         if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {

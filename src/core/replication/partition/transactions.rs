@@ -58,7 +58,8 @@ impl TxnGuard {
         self.is_open
     }
 
-    /// States that no late write can have opened the transaction, so this one contradicts none.
+    /// Declares that no late write can have opened the transaction, so this write is not compared
+    /// with the opening one.
     pub fn trust_opening(&mut self) {
         self.trusts_opening = true;
     }
@@ -131,7 +132,8 @@ impl Partition {
                 has_batches: log.producer_state().next_sequence(id, epoch).is_some(),
             },
         };
-        // The log has it whichever replica appended it. If it cannot be compared, an abort is safe.
+        // The opening batch is read from the log, because another leader may have appended it. If
+        // it cannot be compared, it counts as different, since an abort is safe.
         let differs = || {
             let plan = opening.and_then(|(_, at)| log.read(at, log.log_end_offset(), 0, true).ok());
             let read = || plan?.execute_within(COMPARED_BYTES_MAX, ReadPlan::execute).ok()?.ok();
@@ -156,7 +158,8 @@ impl Partition {
         epoch: LeaderEpoch,
         is_current: &dyn Fn(LeaderEpoch) -> bool,
     ) -> Result<Appended, Error> {
-        // A time in the future would stop retention. An early one expires no record.
+        // The marker gets the earliest possible time. One in the future would hold up retention,
+        // whereas an early one expires no record.
         let batch = marker.to_batch(self.clock.earliest());
         self.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.led_log(epoch)?;
@@ -199,7 +202,7 @@ impl Partition {
 impl Inner {
     pub(super) fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
         let log = self.check_unended(guard)?;
-        // The newer connection was first used after the screening. A retry is screened again.
+        // The producer has used a newer connection since `screen`. Its retry is screened again.
         if guard.sender.is_some_and(|sender| self.writers.is_superseded(guard.producer(), sender)) {
             return Err(Error::NotLeader);
         }

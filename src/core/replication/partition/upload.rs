@@ -1,4 +1,5 @@
-//! What a leader's uploads read from its log, each within one leader epoch. May wait for the disk.
+//! The reads of a leader's log for uploads to the remote tier. Each is tied to one leader epoch,
+//! and may wait for the disk.
 
 use super::{Error, Partition};
 use bytes::Bytes;
@@ -32,7 +33,8 @@ pub struct Uploads<'a> {
 }
 
 impl Uploads<'_> {
-    /// `position` caches where `uploaded` lies.
+    /// Measures the local log against `config`. `position` caches where `uploaded` lies in the
+    /// segments.
     pub fn local_log(
         &self,
         config: &TierConfig,
@@ -72,7 +74,8 @@ impl Uploads<'_> {
         Ok((from, log.segments().bytes_from(log.segments().position_of(from)?)))
     }
 
-    /// Verified batches, including those without records. `None` if other jobs hold the memory.
+    /// Reads verified batches, including those without records. `None` if other jobs hold the
+    /// memory.
     pub fn read(
         &self,
         offsets: Range<Offset>,

@@ -1,4 +1,5 @@
-//! Who waits for a partition: produces for the high watermark, fetches for news.
+//! The requests that wait for a partition: produces wait for the high watermark, and fetches for
+//! changes.
 
 use super::serve::{Index, Ready, Update};
 use super::{Error, Partition};
@@ -14,8 +15,8 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
-/// Produces that wait for the high watermark of one partition. Far above what the connections'
-/// own in-flight bounds let through in practice.
+/// The most produces that wait for the high watermark of one partition. The in-flight limits of
+/// connections keep the number far lower in practice.
 const COMMIT_WAITERS_PER_PARTITION_MAX: usize = 65_536;
 
 /// How a wait for the high watermark ended.
@@ -29,7 +30,7 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// For a write that the high watermark has passed.
+    /// The outcome of a write that the high watermark has passed.
     pub(super) fn of_commit(replica: &State) -> Self {
         if replica.has_enough_replicas() { Self::Committed } else { Self::TooFewReplicas }
     }
@@ -176,7 +177,7 @@ const LISTENER_SLOTS_KEPT: usize = 64;
 #[derive(Debug)]
 pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 
-/// Fetches that watch.
+/// The tasks that `Partition::watch` wakes.
 pub(super) type Watchers = Listeners<Arc<Notify>>;
 
 /// The followers' fetch sessions that have this partition, with its index in each.

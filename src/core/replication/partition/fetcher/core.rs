@@ -20,7 +20,7 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Partitions that one fetch of a follower names; more are named by the next.
+/// The most partitions that one fetch names. The rest go into the next fetch.
 const REPLICA_PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 /// Milliseconds that a follower backs off after the first refusal.
 pub(crate) const REPLICA_BACKOFF_MS_MIN: i64 = 10;
@@ -104,13 +104,13 @@ pub struct Core {
     slots: FxHashMap<Key, Slot>,
     /// Partitions that the next request has to look at, because something about them changed.
     changed: BTreeSet<Key>,
-    /// Partitions that rest until some moment.
+    /// The partitions that are backing off, with the time at which each is fetched again.
     resting: BTreeSet<(i64, Key)>,
     /// Partitions that the session knows and that are not wanted any more.
     forgotten: BTreeSet<Key>,
     session_id: i32,
     session_epoch: i32,
-    /// Requests under way, by their ids, with the number of the session each belongs to.
+    /// The ids of the requests in flight, each with the `generation` in which it was sent.
     open: BTreeMap<u64, u64>,
     /// Counts the sessions, so that a response from an older session is recognised.
     generation: u64,
@@ -370,15 +370,17 @@ impl Core {
             (Flow::Streaming(_), Some(requested)) => {
                 self.changed.extend((requested.flushed < report.flushed).then_some(key))
             }
-            // Naming it would discard the records that are on their way.
+            // A fetch that named the partition would discard the records in flight, so a report is
+            // sent.
             _ => _ = self.reports.insert(key, report),
         }
     }
 
-    /// What was flushed since the last report, to be sent at once; at most one entry a partition.
-    /// Its response, or that there was none, goes to [`Self::on_report`].
+    /// The report of what was flushed since the last one, with at most one entry for each
+    /// partition. Send it at once, and pass its outcome to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
-        // Within a session, some group may always be pending.
+        // The report waits for the delayed fetch only without a session. Within one, some group may
+        // always be pending, so it could wait forever.
         let is_delayed = !self.has_session() && self.pairing.pending().is_some();
         if self.reports.is_empty() || is_delayed {
             return None;
@@ -416,8 +418,8 @@ impl Core {
         self.session_id != 0
     }
 
-    /// Whether a request may be sent now: first only to wait for records, second to name
-    /// partitions.
+    /// Returns two flags: whether a request may be sent just to wait for records, and whether one
+    /// may be sent to name changed partitions.
     fn permissions(&self) -> (bool, bool) {
         let open = self.open.len();
         // Only a session that the leader has confirmed takes a second request.
@@ -449,6 +451,7 @@ impl Core {
         }
     }
 
+    /// Backs off from the leader, for longer after each failure.
     fn rest(&mut self, now_ms: i64) {
         self.backoff_ms = grown(self.backoff_ms);
         self.rest_until_ms = now_ms + self.backoff_ms;
@@ -501,7 +504,8 @@ impl Core {
                     let was_requested = slot.requested.replace(position.clone()).is_some();
                     if !(was_requested && is_sound && slot.flow == Flow::Streaming(position.end)) {
                         (slot.requested_in, slot.flow) = (self.next_id, Flow::Requested);
-                        // Naming alone would keep what the session has of it.
+                        // The partition is also listed as forgotten, or the leader would continue
+                        // after what it has already sent.
                         if self.session_id != 0 {
                             self.forgotten.insert(key);
                         } else {
@@ -518,7 +522,7 @@ impl Core {
         named
     }
 
-    /// Leaves a partition out of the session until a moment.
+    /// Takes a partition out of the session until `until_ms`.
     fn let_rest(&mut self, key: Key, until_ms: i64) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
         if slot.requested.take().is_some() {
@@ -528,6 +532,7 @@ impl Core {
         self.resting.insert((until_ms, key));
     }
 
+    /// Takes a partition out of the session for its next, doubled back-off.
     fn let_rest_longer(&mut self, key: Key, now_ms: i64) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
         slot.backoff_ms = grown(slot.backoff_ms);
@@ -541,12 +546,12 @@ impl Core {
         self.options.wait_ms_max.min(next)
     }
 
-    /// Takes what the leader says about one partition, in its response to the request `id`.
+    /// Applies one partition's part of the response to request `id`.
     ///
-    /// Several requests may be open, and a response that had to wait for the disk comes late. It
-    /// does not say which position it is about; taken for a later one, it would truncate what was
-    /// copied in between. Naming a partition makes the leader forget its earlier responses, so
-    /// nothing is missed by leaving such a response alone.
+    /// Several requests may be open, and a response that waited for the disk arrives late. It does
+    /// not say which position it refers to, so applying it to a later position could truncate
+    /// records that were copied in between. Such a response is ignored. That loses nothing, because
+    /// naming a partition again makes the leader forget what it has sent.
     ///
     /// Returns the offset whose flush the next fetch should wait for, if the response `is_small`.
     fn take(
@@ -625,7 +630,7 @@ impl Core {
                 let target = follower_status
                     .and_then(|status| status.flush_target)
                     .filter(|_| is_small && bytes > 0 && !behind);
-                // A deletion is done once the leader heard that it is done here.
+                // The leader must learn the new log start, because DeleteRecords waits for it.
                 let has_news = follower_status.map(|status| status.position.log_start)
                     != Some(requested.log_start);
                 let is_named_by_flush = streams.is_some() && target.is_some();

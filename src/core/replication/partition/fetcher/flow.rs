@@ -1,8 +1,8 @@
 //! Which responses a follower takes for one partition of a session.
 //!
-//! A response does not say which position it is about, and compaction allows gaps. So records that
-//! were sent ahead count only if they begin exactly at the log end. Anything else is asked for
-//! again.
+//! A response does not say which position it refers to, and compaction allows gaps between offsets.
+//! So records that were sent ahead are accepted only if they begin exactly at the log end. Anything
+//! else is requested again.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::Offset;
@@ -10,11 +10,11 @@ use purlin_rpc::replica::{Fetched, FetchedPartition};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// The next response is about the named position.
+    /// The next response refers to the position that was last requested.
     Requested,
     /// The replica is in sync and intact, and its log ends here.
     Streaming(Offset),
-    /// Responses are ignored until the partition is named from its own end.
+    /// Responses are ignored until the partition is requested again from its log end.
     Interrupted,
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// What a manager is made with.
+/// The options of a `Manager`.
 #[derive(Debug, Clone)]
 pub struct ManagerOptions {
     /// This node.
@@ -35,8 +35,8 @@ pub struct ManagerOptions {
     pub pool: Pool,
     /// The clock for back-offs and throttling.
     pub clock: Arc<dyn Clock>,
-    /// `follower.replication.throttled.rate`: bytes a second that partitions which are behind may
-    /// be copied with, all together.
+    /// `follower.replication.throttled.rate`: the bytes per second that all lagging partitions may
+    /// copy together.
     pub throttled_rate: u64,
 }
 
@@ -140,7 +140,8 @@ impl Manager {
                 address.clone_into(&mut state.address);
             }
             if state.core.is_empty() {
-                // A fetcher without partitions has asked for nothing.
+                // A fetcher without partitions has sent no requests, so the leader's silence so far
+                // means nothing.
                 worker.contact.renew(self.clock.monotonic_ms());
             }
             partition.upstream.set(&worker.contact);
@@ -186,7 +187,8 @@ impl Manager {
         lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
     }
 
-    /// Limits the new replicas of throttled moves further. Each entry has another rate.
+    /// Sets additional limits for the new replicas of throttled reassignments, with one entry for
+    /// each rate.
     pub fn set_throttled_moves(&self, moves: Vec<ListedReplicas>) {
         lock(&self.throttle).set_moves(moves, self.clock.monotonic_ms());
     }
@@ -271,7 +273,7 @@ enum Done {
     Report(Report, Result<ReportResponse, purlin_rpc::Error>),
 }
 
-/// In the order of their requests, which is also how they are sent and their responses are taken.
+/// The calls in flight, oldest first. They are sent, and their responses applied, in that order.
 type Calls = Vec<BoxFuture<'static, Done>>;
 
 fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<Done> {

@@ -7,13 +7,12 @@ use purlin_base::types::Offset;
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
 
-/// Milliseconds that a follower with other news delays its next fetch, so that it can report a
-/// flush.
+/// The longest delay of a fetch, in milliseconds, if the follower has other news for the leader.
 const REPLICA_PAIRING_MS_MAX: i64 = 3;
-/// The longest delay without other news, while none of the response is flushed. Other fetches go on
+/// The longest delay of a fetch, in milliseconds, without other news. Other fetches go on
 /// meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
-/// Small commit groups in flight. More would only split the follower's flushes.
+/// The most small commit groups in flight. More would only split the follower's flushes.
 const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
 /// The offset that each partition has yet to flush.
@@ -30,7 +29,7 @@ struct Group {
 pub(super) struct Pairing {
     /// There is one group for each fetch that is held back.
     groups: Vec<Group>,
-    /// The empty map of a group that has ended.
+    /// The emptied map of a group that has ended, which is kept for reuse.
     spare: Awaited,
     /// Record bytes of the last response.
     bytes: usize,
@@ -39,7 +38,8 @@ pub(super) struct Pairing {
 }
 
 impl Pairing {
-    /// A larger response is bulk traffic, where the next transfer should overlap the flush.
+    /// Whether a response of this size delays the next fetch. A larger one is bulk traffic, where
+    /// the next transfer should overlap the flush.
     pub(super) fn delays(bytes: usize) -> bool {
         bytes <= SMALL_GROUP_BYTES_MAX
     }

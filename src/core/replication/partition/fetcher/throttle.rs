@@ -69,7 +69,7 @@ impl Throttle {
         }
     }
 
-    /// When a partition may ask for more, unless it may now.
+    /// The time until which a partition is throttled, or `None` if it may fetch now.
     pub(super) fn closed_until_ms(&mut self, key: Key, now_ms: i64) -> Option<i64> {
         let closed = |bucket: &Self| (!bucket.is_open(now_ms)).then(|| bucket.opens_at_ms());
         let shared = closed(self.of(key));

@@ -1,4 +1,5 @@
-//! The order of a process's connections, among each other and among its leaderships and aborts.
+//! Orders the events that decide whether a request is late: accepted connections, new leaderships
+//! and aborts.
 
 use super::{Late, Sender};
 use std::fmt;
@@ -47,7 +48,7 @@ impl Connection {
         self.is_superseded.fetch_or(why == Late::Superseded, SeqCst);
     }
 
-    /// Whether it must be closed in place of a response.
+    /// Whether the connection must be closed instead of getting a response.
     pub fn is_superseded(&self) -> bool {
         self.is_superseded.load(SeqCst)
     }

@@ -1,4 +1,4 @@
-//! Tells the retry of a batch from another batch with its sequence.
+//! Distinguishes the retry of a batch from a different batch with the same sequence.
 
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};

@@ -51,11 +51,11 @@ pub struct Sender {
     pub confirmed: Moment,
 }
 
-/// Asks connections from before some moment to repeat a request.
+/// Makes clients that were last known to be alive before some moment repeat a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RetryChallenge {
     before: Moment,
-    /// The connection that was asked last, and the highest position that it had sent.
+    /// The connection that was last challenged, and the highest position that it had sent.
     requested: Option<(Moment, i32)>,
 }
 

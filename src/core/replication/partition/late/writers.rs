@@ -23,12 +23,13 @@ pub(in crate::partition) struct Write {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition) enum Past {
     Nothing,
-    /// With `opening`, the first sequence of its first write, which may have followed an abort.
+    /// The transaction is open. If it may have followed an abort, `opening` is the first sequence
+    /// of its first write.
     Open {
         opening: Option<Sequence>,
     },
     Committed,
-    /// With `has_batches`, sequence 0 was used before.
+    /// The transaction was aborted. `has_batches` means that sequence 0 was already used.
     Aborted {
         has_batches: bool,
     },
@@ -49,8 +50,8 @@ struct Writer {
     epoch: ProducerEpoch,
     newest: Newest,
     challenge: RetryChallenge,
-    /// The connection that opened the transaction, until a newer one has gone on from there. One of
-    /// an earlier leader counts as older than all.
+    /// The connection that opened the transaction, until the producer continues it on a newer one.
+    /// A connection to an earlier leader counts as older than all.
     opener: Option<Moment>,
     /// When its last transaction here was aborted, until the next write.
     aborted: Option<Moment>,
@@ -74,18 +75,20 @@ impl Writers {
     ) -> Result<(), Late> {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
         let follows_abort = matches!(past, Past::Aborted { .. });
-        // Sequences reject the copy of a batch that another leader took, and nothing else.
+        // Sequences only reject a duplicate of a batch that another leader appended. They protect
+        // neither a write after an abort nor an offset commit.
         let may_have_missed = follows_abort || (sequence.is_none() && past != Past::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
-        // A late offset commit cannot be told from the first of two afterwards, so it is kept out.
+        // A late offset commit could not be recognised afterwards, so the first one after an abort
+        // has to be repeated.
         if let (Some(aborted), None) = (writer.aborted.take(), sequence) {
             writer.challenge = RetryChallenge::before(aborted);
         }
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
-        // A client reuses the sequence of a batch that it has given up. Offsets have none, and
-        // follow on a newer connection.
+        // A client reuses the sequence of a batch that it has abandoned. An offset commit has no
+        // sequence, so it is compared if it comes on a newer connection.
         if let Past::Open { opening: Some(first) } = past
             && sequence.map_or(is_newer, |own| own == first)
             && !Mutant::LateRequestsTrusted.is_active()
@@ -167,7 +170,8 @@ impl Writers {
         writer
     }
 
-    /// Drops the idle producers, and as many of the least recent others as leaves half the limit.
+    /// Drops the idle producers, and then the least recently used until at most half the limit
+    /// remain.
     fn sweep(&mut self, now_ms: i64) {
         let mut recent: Vec<_> =
             self.by_id.iter().map(|(id, writer)| (writer.used_ms, *id)).collect();

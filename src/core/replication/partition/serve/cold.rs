@@ -18,10 +18,11 @@ use tokio::time::timeout;
 /// Batches up to this size are read without a memory reservation.
 const FREE_BYTES_MAX: usize = 2 * REPLICA_PARTITION_BYTES_MAX;
 
-/// The rest of the response waits this long at most. The follower then asks for the batch again.
+/// The longest wait for a large batch's memory. The response then goes without that batch, and the
+/// follower asks for it again.
 const WAIT_MAX: Duration = Duration::from_millis(REPLICA_FETCH_WAIT_MS as u64);
 
-/// The memory of large batches on their way to followers.
+/// The memory budget for large batches on their way to followers.
 #[derive(Debug)]
 pub(super) struct ColdReads(Budget);
 
@@ -30,8 +31,8 @@ impl ColdReads {
         Self(Budget::new(budget.share(Pool::RESPONSES)))
     }
 
-    /// Leaves no part cold. `next_turn` chooses among several large batches. `None` if the read
-    /// was abandoned.
+    /// Reads the cold parts. Of those with a large batch, `next_turn` chooses one, and the others
+    /// get `NameAgain`. Returns `None` if the read was abandoned.
     pub(super) async fn load(
         &self,
         mut parts: Vec<Part>,

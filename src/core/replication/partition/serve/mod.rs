@@ -4,8 +4,8 @@
 //! [`ReplicaServer::fetch`] waits for news in between.
 //!
 //! Invariants:
-//! - A partition that got a response gets no other before the follower has named it anew, or
-//!   only with the records that follow. So nothing is sent twice.
+//! - After a response for a partition, the next one either continues its records, or waits until
+//!   the follower has named the partition again. So nothing is sent twice.
 //! - A request that is not the next of its session ends that session: the follower then names
 //!   every partition (KIP-227), and none is silently left out.
 //! - Sessions, their partitions, and the bytes of one response are bounded.
@@ -119,7 +119,7 @@ impl ReplicaServer {
         Arc::new(Self { table, clock, sessions, moved, cold: ColdReads::new(budget) })
     }
 
-    /// Takes a request into its session. `caller` is the proven sender.
+    /// Applies a request to its session. `caller` is the authenticated sender.
     ///
     /// # Errors
     /// Why the whole request is refused.
@@ -202,8 +202,8 @@ impl ReplicaServer {
         Ok(session)
     }
 
-    /// The response, if there is news, or the time is up, or a later request took the turn. May
-    /// wait for the disk.
+    /// The response, if there is news, the wait is over, or a later request has displaced this one.
+    /// May wait for the disk.
     pub fn poll(&self, fetching: &Fetching) -> Option<FetchResponse> {
         match self.gather(fetching)? {
             Ok(mut gathered) => {
@@ -289,8 +289,8 @@ impl ReplicaServer {
         Box::pin(self.fetch(caller, request))
     }
 
-    /// Requests of one session may overtake each other on their way through this node: the second
-    /// of two waits a little for the first.
+    /// Waits briefly for the previous request of the session, which this one may have overtaken
+    /// inside this node.
     async fn wait_for_turn(&self, request: &FetchRequest) {
         let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX / 10);
         let in_turn = async {
@@ -304,7 +304,7 @@ impl ReplicaServer {
                 moved.await;
             }
         };
-        // If the first was lost, the session ends as it should.
+        // If the previous request was lost, this one has the wrong epoch, which ends the session.
         let _ = tokio::time::timeout(timeout, in_turn).await;
     }
 
@@ -420,7 +420,8 @@ impl Part {
             Ok(Supply::Diverging { high_watermark, log_start, epoch, end }) => {
                 (high_watermark, log_start, Some((epoch, end)), None, seed)
             }
-            // An error has no field for the seed.
+            // An error cannot carry the producer snapshot, so this is sent as a divergence without
+            // an epoch.
             Err(ReplicaError::OffsetOutOfRange { start, end }) if !seed.is_empty() => {
                 (start, start, Some((LeaderEpoch::NONE, end)), None, seed)
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::Wake;
 use tokio::sync::Notify;
 
-/// Milliseconds that a moved high watermark waits for records to travel with.
+/// Milliseconds for which a new high watermark waits for a response with records to carry it.
 pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 
 /// The partitions of one session that have something for its follower. Bounded by the session's
@@ -24,7 +24,7 @@ pub(crate) struct Ready {
 /// A partition's index in one session. It is reused once the partition has left.
 pub(crate) type Index = usize;
 
-/// The batches that wait in one session. Further ones are read from their logs.
+/// The most bytes of batches that one session queues. Further batches are read from their logs.
 const UPDATE_BYTES_MAX: usize = REPLICA_PARTITION_BYTES_MAX;
 
 /// A partition with news, and the news itself if the partition need not be asked.
@@ -60,7 +60,7 @@ enum News {
 }
 
 impl Queue {
-    /// Returns whether the partition had lesser news.
+    /// Raises the urgency of a partition's news to `news`. Returns whether it was lower.
     fn raise(&mut self, index: Index, news: News, update: Option<&Update>) -> bool {
         if index >= self.by_index.len() {
             self.by_index.resize_with(index + 1, Entry::default);
@@ -137,8 +137,8 @@ impl Ready {
         }
     }
 
-    /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
-    /// a response, and alone once they have waited long enough, or if they must not wait.
+    /// Takes the partitions that are due at `now_ms`, in order. Those with only a new watermark are
+    /// included if a response is due anyway, if they have waited long enough, or with `quiet_too`.
     pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Due>) {
         let mut queue = self.queue.lock();
         let due = queue

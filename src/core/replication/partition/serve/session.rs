@@ -38,7 +38,7 @@ struct Held {
     /// Where the next records begin, once the follower has acknowledged it. From then on, the
     /// follower takes only records that continue its log, so they can be sent ahead.
     cursor: Option<Offset>,
-    /// Whether the leader counted on the follower, when the partition was last asked.
+    /// Whether the leader relied on this follower's log when the session last read the partition.
     is_needed: bool,
     _guard: WatchGuard,
 }
@@ -53,7 +53,8 @@ impl Held {
         (self.requested, self.counted) = (requested, false);
     }
 
-    /// Where the next records begin, if the follower is in sync and nothing else is open.
+    /// Where the next records begin, if the follower is in sync, its position is counted, and no
+    /// response awaits its acknowledgement.
     fn steady_cursor(&self) -> Option<Offset> {
         self.cursor.filter(|_| self.is_needed && self.counted && !self.responded)
     }
@@ -71,8 +72,8 @@ impl Held {
         FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch }
     }
 
-    /// The short path: what the partition would supply, if `update` continues what was sent and
-    /// fits.
+    /// The fast path: builds the partition's response from `update` alone, if that continues what
+    /// was sent and fits in `bytes_max`.
     fn supply(&self, update: Update, bytes_max: usize) -> Option<Supply> {
         let cursor =
             self.steady_cursor().filter(|_| update.epoch == self.requested.leader_epoch)?;
@@ -99,10 +100,11 @@ impl Held {
 pub(super) struct Part {
     pub(super) key: Key,
     index: Option<Index>,
-    /// Only for cold records.
+    /// The partition to read from. It is set only if the records are cold.
     pub(super) partition: Option<Arc<Partition>>,
     pub(super) outcome: Result<Supply, ReplicaError>,
-    /// For a follower that may have to restart at the local start.
+    /// The snapshot of producer state, for a follower that may have to restart its log at the
+    /// leader's local start.
     pub(super) seed: Option<bytes::Bytes>,
 }
 
@@ -122,10 +124,10 @@ pub(super) struct Session {
     pub(super) id: i32,
     pub(super) replica: NodeId,
     pub(super) broker_epoch: BrokerEpoch,
-    /// The number that the next request must have.
+    /// The session epoch that the next request must have.
     pub(super) next_epoch: i32,
-    /// The epochs of the requests that wait. The first gets the news; one that is not here has to
-    /// end.
+    /// The session epochs of the waiting requests. The first gets the news. A request that is no
+    /// longer listed gets an empty response at once.
     waiting: VecDeque<i32>,
     pub(super) closed: bool,
     pub(super) used_ms: i64,
@@ -168,7 +170,7 @@ impl Session {
         self.turns
     }
 
-    /// Whether its groups are small, so that their commits are little work for those who wait.
+    /// Whether the last response with records was small, so that the next commits are little work.
     pub(super) fn is_light(&self) -> bool {
         self.sent_bytes <= SMALL_GROUP_BYTES_MAX
     }
@@ -195,7 +197,7 @@ impl Session {
         self.waiting.iter().position(|waiting| *waiting == epoch)
     }
 
-    /// The next request takes over any news that is left.
+    /// Removes a request from the queue, and wakes the next one if news is left.
     pub(super) fn dequeue(&mut self, epoch: i32) {
         self.waiting.retain(|waiting| *waiting != epoch);
         if !self.waiting.is_empty() && self.ready.has_news() {
@@ -203,8 +205,8 @@ impl Session {
         }
     }
 
-    /// Takes what the follower says of one partition, in a request that `is_first` of its session
-    /// or not.
+    /// Applies the follower's position in one partition. `is_first` says whether the request is the
+    /// first of its session.
     pub(super) fn name(
         &mut self,
         requested: FetchPartition,
@@ -234,7 +236,8 @@ impl Session {
         self.waiting.clear();
         let partition = match table.by_id(key.0, key.1) {
             None => Err(ReplicaError::UnknownPartition),
-            // Only a first request can be a late one, which would pass for a loss of records.
+            // Only a session's first request can be a delayed old one. Its low position would look
+            // as if the follower had lost records.
             Some(partition)
                 if is_first
                     && partition.followers().has_seen_beyond(self.replica, requested.end) =>
@@ -267,8 +270,8 @@ impl Session {
         self.ready.push(index, true, None, || now_ms);
     }
 
-    /// Collects what there is for the follower, within the bounds: first from partitions whose
-    /// producers may wait for it, then from those in which it is behind.
+    /// Collects the parts of a response of about `bytes_max`. Partitions whose producers may be
+    /// waiting for this follower come first, and then those in which it lags.
     pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, quiet_too: bool) -> Vec<Part> {
         let mut parts = std::mem::take(&mut self.missing);
         self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut self.due);
@@ -329,6 +332,7 @@ impl Session {
         part.index.filter(|_| end < *log_end)
     }
 
+    /// Decides what one partition adds to the response, and charges that to `budget`.
     fn look(
         &mut self,
         (index, update): Due,
@@ -432,8 +436,8 @@ impl ReplicaFetchBudget {
         Self { all, behind, live_taken: false, behind_taken: false }
     }
 
-    /// Whether the next batch may exceed the budget. Live and lagging partitions each get one such
-    /// batch, or a large one that a follower lags behind would starve while other partitions are
+    /// Whether the next batch may exceed the budget. In-sync and lagging partitions each get one
+    /// such batch. Otherwise a lagging partition with a large batch would starve while others are
     /// written to.
     fn takes_any(&self, is_behind: bool) -> bool {
         if is_behind { !self.behind_taken } else { !self.live_taken }

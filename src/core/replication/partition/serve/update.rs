@@ -1,5 +1,5 @@
-//! What a partition that is in sync tells the sessions of its followers, so that they need not ask
-//! it.
+//! The changes that an in-sync partition pushes to its followers' fetch sessions, so that they need
+//! not take its lock.
 
 use crate::replica::State;
 use bytes::Bytes;
@@ -29,8 +29,8 @@ impl Update {
         Self { epoch, high_watermark, log_start: leader.log().start, batch }
     }
 
-    /// Merges two updates, in whatever order they were made. Several batches are better read from
-    /// the log.
+    /// Merges two updates, in whatever order they were made. Returns `None` if their epochs differ
+    /// or both have a batch. The session then reads from the log.
     pub(super) fn merged(self, other: &Self) -> Option<Self> {
         let fits = self.epoch == other.epoch && (self.batch.is_none() || other.batch.is_none());
         fits.then(|| Self {
