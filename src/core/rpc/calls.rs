@@ -26,7 +26,7 @@ pub trait Message: Serialize {
     fn limit(&self) -> Duration;
 }
 
-/// The right to respond with a `T`.
+/// A marker in a call that fixes the type of its response. The handler responds through it.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Reply<T>(PhantomData<fn(T) -> T>);
@@ -60,7 +60,7 @@ impl<T: DeserializeOwned> Request<T> {
         Self { service: M::SERVICE, payload, limit, slot: None, response: PhantomData }
     }
 
-    /// Waits at most this long, which may be less than its kind allows.
+    /// Lowers the timeout to `limit`, unless that of the message is already shorter.
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self { limit: limit.min(self.limit), ..self }
@@ -114,7 +114,7 @@ impl Peers {
         &self.data
     }
 
-    /// Calls another node at the address that it has registered, if it has.
+    /// Calls another node at its registered address. Fails if the node is not registered.
     pub async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -135,7 +135,8 @@ impl Peers {
             return Err(Error::Unreachable { address: format!("node {node}"), reason });
         };
         let peer = self.pool.control(node, &address);
-        // The call may open the connection, which heartbeats share.
+        // The call runs on the control runtime, because it may open the connection that heartbeats
+        // share.
         let response = spawn::run_on(&self.control, "peer call", async move {
             let _slot = slot;
             peer.service(service, payload, limit).await
@@ -151,7 +152,8 @@ impl Peers {
         self.pool.tunnels.delegate.get_or_init(|| delegate);
     }
 
-    /// A connection to `node`, which may be this one, on which it serves `caller`.
+    /// Opens a connection to `node`, which may be this one. That node serves it as if `caller` had
+    /// connected.
     pub fn open_as<'a>(
         &'a self,
         node: NodeId,

@@ -38,8 +38,8 @@ pub enum Error {
         /// Who was expected.
         wanted: NodeId,
     },
-    /// The other side refuses this process: another one with the same node id lives, or there are too
-    /// many connections. Nothing was sent.
+    /// The other side refuses this process, for instance because another live process has the same
+    /// node id. Nothing was sent.
     #[error("the node at {address} refuses this one: {reason}")]
     Refused {
         /// The address that was tried.
@@ -129,7 +129,8 @@ impl Error {
             | Self::ProtocolVersion { .. }
             | Self::TooLarge { .. }
             | Self::Declined { .. } => true,
-            // The other node did respond, although unreadably, so it has carried out the call.
+            // After `Version` and `Malformed` the other node has responded, so it has carried out
+            // the call.
             Self::Unknown { .. } | Self::Version { .. } | Self::Malformed(_) => false,
         }
     }

@@ -27,7 +27,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::server::TlsStream;
 
-/// Bytes of a request to join: all that is read from an unauthenticated peer after TLS.
+/// The size limit of a join request, which is all that is read from an unauthenticated peer after
+/// the TLS handshake.
 const JOIN_REQUEST_BYTES_MAX: usize = 256;
 /// How long a join or a CA update may take, including the time to connect.
 const EXCHANGE_MS_MAX: u64 = 5_000;
@@ -162,7 +163,7 @@ pub(super) async fn serve_join(
     send(&mut stream, &response).await
 }
 
-/// Sends `keyring` to a member, and returns the revision that it has stored then.
+/// Sends `keyring` to a member, and returns the revision that the member then has.
 pub async fn offer(
     trust: &Trust,
     keyring: &Keyring,
@@ -186,7 +187,7 @@ pub async fn offer(
     timeout_at(until, exchange).await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
-/// Takes the keyring of a member. The response never carries a key.
+/// Receives and adopts the keyring that a member offers. The response never carries a key.
 pub(super) async fn serve_offer(
     mut stream: TlsStream<TcpStream>,
     trust: Arc<Trust>,

@@ -1,4 +1,4 @@
-//! The frames of every class of connection: what is on the wire after the handshake.
+//! The frames that carry calls after the handshake, on Raft, control and bulk connections.
 //!
 //! ```text
 //! 0   length       u32  bytes that follow, at least 18
@@ -15,9 +15,10 @@
 //!
 //! Invariants:
 //! - Memory grows with the bytes that arrived, never with a length that was only announced.
-//! - A small frame is a copy of its own size, so whoever keeps a slice of it keeps nothing else.
-//! - A large frame has one buffer of its own; its payload's bytes are slices of it. The buffer is
-//!   used again when the last slice is dropped, as long as the connection is busy.
+//! - A small frame is copied into an allocation of its own size, so a slice of it keeps no other
+//!   frame in memory.
+//! - A large frame has one buffer of its own, and its payload's bytes are slices of it. While the
+//!   connection is busy, the buffer is reused once the last slice is dropped.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use purlin_base::env::buffers::Buffers;
@@ -28,14 +29,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
-/// Bytes that are read at once of small frames between nodes; larger frames get a buffer each.
+/// Frames up to this size share the connection's read buffer. Larger frames get a buffer each.
 const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
 /// How far the buffer of a large frame may grow ahead of the bytes that have arrived, until more
 /// than this has arrived.
 pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
 /// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
 const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Pieces that are handed to the socket at once.
+/// The most buffers in one vectored write.
 const RPC_IOVECS_MAX: usize = 64;
 
 /// Bytes of a frame before its head, the length included.
@@ -112,7 +113,7 @@ pub enum FrameError {
         /// The bound for this class of connection.
         length_max: usize,
     },
-    /// The inside of the frame makes no sense.
+    /// The contents of the frame are invalid.
     #[error("a frame is malformed: {0}")]
     Malformed(&'static str),
 }
@@ -187,7 +188,7 @@ impl FrameReader {
         }
     }
 
-    /// Bytes of memory that it holds: for frames that are not complete, and to be used again.
+    /// The bytes of memory that the reader holds, for incomplete frames and for reuse.
     #[must_use]
     pub fn held(&self) -> usize {
         let large = self.large.as_ref().map_or(0, |(buffer, _)| buffer.capacity());
@@ -314,12 +315,12 @@ impl FrameWriter {
         }
     }
 
-    /// Bytes that wait.
+    /// The bytes that are queued and not yet written.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Writes until nothing is left, or the socket is full. Gives how many bytes went out.
+    /// Writes until nothing is left, or the socket is full.
     pub(super) fn poll_write<Io: AsyncWrite + Unpin>(
         &mut self,
         io: &mut Io,

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// TLS handshakes that one address may begin on the rpc port per second.
 const HANDSHAKES_PER_ADDRESS_PER_S_MAX: u32 = 200;
 
-/// A connection that may say hello, with the identity in its certificate if it uses TLS.
+/// A connection that may send its hello, with the identity in its certificate if it uses TLS.
 pub(super) type Passed = (Socket, Option<Subject>);
 
 /// Limits the rates of handshakes and of failed joins.

@@ -9,12 +9,13 @@
 //! 8  hello    payload                 8  welcome or refusal, payload
 //! ```
 //!
-//! This much never changes, so that any two releases can tell each other why they do not
-//! understand each other. The versions of everything behind it are agreed upon in hello and welcome.
+//! This layout never changes, so that any two releases can tell each other why they are
+//! incompatible. The hello and the welcome negotiate the version of everything that follows.
 //!
 //! Invariants:
-//! - Nothing is read past the hello before the caller is known to be of this cluster.
-//! - Whatever does not begin with the magic is not looked at any further.
+//! - Nothing past the hello is read until the hello has been accepted.
+//! - Input that does not begin with the magic is not parsed. Its first bytes only serve to guess
+//!   the sender for a message.
 
 use super::{Error, Payload};
 use crate::limits::{RPC_ADDRESS_BYTES_MAX, RPC_HELLO_BYTES_MAX, RPC_REASON_BYTES_MAX};
@@ -130,7 +131,7 @@ pub enum Reason {
     NotAdmitted,
     /// Too many connections.
     Busy,
-    /// The hello makes no sense.
+    /// The hello is invalid.
     Malformed,
     /// The caller sent plaintext to a secure node.
     TlsRequired,

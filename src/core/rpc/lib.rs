@@ -12,15 +12,16 @@
 //! ```
 //!
 //! Invariants:
-//! - No call is made or served on a connection whose two sides have not proved to be of one
-//!   cluster, and to be whom the other expects.
+//! - No call is made or served until both sides have shown that they are of one cluster, and are
+//!   the nodes that the other expects. The exception is a process without a node id, which may only
+//!   call `identify` and `admit`.
 //! - On a secure node the proof is mutual TLS, and a hello must match the caller's certificate.
-//! - A call that failed says whether it was certainly not carried out; a deadline that passed is
-//!   "unknown", never "no".
+//! - A failed call says whether it was certainly not carried out. If the deadline passes after the
+//!   call was sent, the outcome is unknown.
 //! - Every payload begins with a version byte, so that nodes of different versions understand or
 //!   refuse each other.
-//! - Frames, connections, handshakes, calls in flight and waits are bounded; memory follows the
-//!   bytes that arrived, never a length that was announced.
+//! - Frames, connections, handshakes, calls in flight and waits are bounded. Memory grows with the
+//!   bytes that have arrived, not with a length that was announced.
 //!
 //! This crate decides nothing about metadata or partitions. It only carries the calls.
 
@@ -79,7 +80,7 @@ pub use tunnel::{Carries, Delegate};
 
 use crate::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_MAX};
 
-/// Bytes of one frame on a connection of a class.
+/// The size limit of a frame on a connection of this class.
 fn frame_bytes_max(class: Class) -> usize {
     match class {
         Class::Bulk => RPC_BULK_FRAME_BYTES_MAX,

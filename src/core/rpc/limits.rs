@@ -9,11 +9,11 @@ use purlin_security::limits::access::NAME_BYTES_MAX;
 
 /// Bytes of one command in the Raft log.
 pub const METADATA_ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Bytes of one frame on a connection for Raft or control calls: an entry of the metadata log, and
-/// what goes around it.
+/// Bytes of one frame on a connection for Raft or control calls: an entry of the metadata log, plus
+/// overhead.
 pub const RPC_FRAME_BYTES_MAX: usize = METADATA_ENTRY_BYTES_MAX + 8 * 1024 * 1024;
-/// Bytes of one frame on a connection for records: the largest batch that a client can send, and
-/// what goes around it.
+/// Bytes of one frame on a connection for records: the largest batch that a client can send, plus
+/// overhead.
 pub const RPC_BULK_FRAME_BYTES_MAX: usize = REQUEST_BYTES_MAX + 8 * 1024 * 1024;
 /// Bytes of the hello of a connection between nodes, and of its response.
 pub const RPC_HELLO_BYTES_MAX: usize = 1024;
@@ -21,8 +21,9 @@ pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
 /// Bytes of the reason of a refusal between nodes.
 pub const RPC_REASON_BYTES_MAX: usize = 500;
-/// Record bytes of a small group, whose cost is mostly wake-ups. A larger one is bulk traffic, whose
-/// transfers, flushes and reads should overlap.
+/// The most record bytes of a fetch response that counts as a small commit group, whose cost is
+/// mostly wake-ups. A larger one is bulk traffic, whose transfers, flushes and reads should
+/// overlap.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
 /// The most connections from one address. It is generous, because all nodes of a local cluster
 /// share an address.

@@ -1,7 +1,7 @@
-//! Which process speaks for which node id, and over which connections.
+//! Tracks which process incarnation holds each node id, and its open connections.
 //!
-//! Invariant: at any time all open connections of a node id are with one incarnation. Two processes
-//! with one id are never both listened to.
+//! Invariant: all registered connections of a node id are with one incarnation, so a node never
+//! talks to two processes with the same id.
 
 use super::frame_semaphore::FrameSemaphore;
 use super::handshake::Class;
@@ -24,7 +24,7 @@ const RPC_EVENTS_MAX: usize = 1_024;
 pub struct Disconnected {
     /// The other node.
     pub node: NodeId,
-    /// The start of its process that the connection was with.
+    /// The incarnation of the process at the other end.
     pub incarnation: IncarnationId,
     /// Where it is reached, as `host:port`.
     pub rpc: String,
@@ -95,6 +95,7 @@ impl Live {
         self.protocol.lock().versions()
     }
 
+    /// Makes new connections receive frames larger than `frame_bytes` one at a time.
     pub(super) fn take_turns_above(&self, frame_bytes: usize) {
         self.table.lock().huge_frames = Some(Budget::new(frame_bytes));
     }
@@ -167,7 +168,7 @@ impl ConnectionSlot {
     /// Removes the entry, and reports the disconnection unless this node caused it.
     pub(super) fn vacate(self, end: &End) {
         if end.reason() != Some(OURS) {
-            // Nobody listens while the node starts or stops.
+            // The send fails if there is no subscriber, as while the node starts or stops.
             let _ = self.live.events.send(self.news.clone());
         }
     }

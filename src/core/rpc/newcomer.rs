@@ -1,8 +1,8 @@
 //! The rpc port of a node that has no cluster yet, and the query by which other new nodes find that
 //! out.
 //!
-//! Its response is a refusal as busy with a cluster id of zero, so any other caller tries again
-//! later.
+//! Such a node refuses each hello as busy, with a cluster id of zero. Callers other than new nodes
+//! therefore just try again later.
 
 use super::connect::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};

@@ -44,9 +44,10 @@ struct Slots {
 }
 
 impl Pool {
-    /// Makes new bulk connections receive responses that are huge for `budget` one at a time.
+    /// Makes new bulk connections take turns to receive responses that exceed their share of
+    /// `budget`.
     pub fn limit_memory(&self, budget: MemoryBudget) {
-        // No cache keeps half of such a frame, so its turn ends with its append.
+        // Such a frame is too large to be cached, so its turn ends once its records are appended.
         self.live.take_turns_above(budget.share(memory::Pool::RESPONSES));
     }
 
@@ -93,7 +94,7 @@ impl Pool {
         self.relay.direct(node, address)
     }
 
-    /// Who is at `address`; authenticated on a secure node.
+    /// Asks which node is at `address`. On a secure node the response is authenticated.
     pub async fn identify(&self, address: &str) -> Result<Identity, Error> {
         dial::identify(address, self.live.trust.as_deref()).await
     }
@@ -146,7 +147,7 @@ impl Pool {
         self.live.events()
     }
 
-    /// Who is at `address`, within `RPC_PROBE_MS`.
+    /// Checks which node is at `address`, within `RPC_PROBE_MS`, or twice that with TLS.
     pub async fn probe(&self, address: &str) -> Alive {
         dial::probe(address, self.live.trust.as_deref()).await
     }
@@ -174,9 +175,9 @@ impl Pool {
     }
 }
 
-/// Asks the node at `seed` to be let into its cluster: for a process that has no node id (and knows
-/// no cluster id) yet. Gives the seed's identity and the response of its
-/// [`ControlHandler::admit`](super::ControlHandler::admit). With `trust`, the call uses mutual TLS.
+/// Asks the node at `seed` to admit a process that has no node id or cluster id yet. Returns the
+/// seed's identity and the response of its [`ControlHandler::admit`](super::ControlHandler::admit).
+/// With `trust`, the call uses mutual TLS.
 ///
 /// # Errors
 /// See [`Error`].

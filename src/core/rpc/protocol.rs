@@ -20,7 +20,7 @@ const OLDER: u16 = VERSIONS.0;
 pub(super) const STARTING: u16 = 2;
 const SERVING: u16 = VERSIONS.1;
 
-/// What a node is doing, as far as that decides whom it talks to.
+/// The state of a node's metadata migration, which decides the protocol versions that it offers.
 #[derive(Debug, Clone)]
 pub enum Protocol {
     /// Its cluster may need a migration.
@@ -56,7 +56,7 @@ impl Protocol {
 pub enum Stage {
     /// It runs a release up to 0.1.4.
     Older,
-    /// It runs this release, and says nothing about its cluster.
+    /// It runs this release, but does not yet say whether its cluster needs a migration.
     Starting,
     /// It runs this release, in a cluster that needs no migration.
     Serving,
@@ -74,7 +74,8 @@ impl Sighting {
     pub(super) fn of(response: Result<Welcome, Refusal>) -> Self {
         let (identity, newest) = match response {
             Ok(welcome) => (welcome.identity, welcome.version),
-            // A refusal may name all that the release can speak, whatever the node is doing.
+            // A refusal may list every version of its release, so it does not prove that the node
+            // serves.
             Err(refusal) => (refusal.identity, refusal.versions.1.min(STARTING)),
         };
         let stage = match newest {

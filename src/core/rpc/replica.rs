@@ -28,13 +28,14 @@ pub struct FetchRequest {
     pub broker_epoch: BrokerEpoch,
     /// The session that this continues; 0 to begin one.
     pub session_id: i32,
-    /// The number of this request within the session; 0 for the first, which names every partition.
+    /// The number of this request within the session. The first, which names every partition, has
+    /// 1.
     pub session_epoch: i32,
     /// Bytes of records that the response may have; one batch is sent even where it is larger.
     pub bytes_max: u32,
     /// Milliseconds that the leader may wait for something new.
     pub wait_ms_max: u32,
-    /// Partitions that are new to the session, or whose numbers changed.
+    /// The partitions that are new to the session, or whose positions have changed.
     pub partitions: Vec<FetchPartition>,
     /// Partitions that leave the session.
     pub forgotten: Vec<(TopicId, PartitionIndex)>,
@@ -73,8 +74,9 @@ pub struct FetchResponse {
     pub session_epoch: i32,
     /// The partitions that have new records, new offsets or an error.
     pub partitions: Vec<FetchedPartition>,
-    /// The record bytes of all partitions, in their order and in any pieces: partition by partition
-    /// they add up to its [`Fetched::record_bytes`]. See [`FetchResponse::into_partitions`].
+    /// The record bytes of all partitions, in the order of `partitions` and split into any pieces.
+    /// Each partition has [`Fetched::record_bytes`] of them. See
+    /// [`FetchResponse::into_partitions`].
     #[serde(skip)]
     pub records: Vec<Bytes>,
 }
@@ -101,9 +103,9 @@ pub struct Fetched {
     /// How many of the response's record bytes belong to this partition.
     pub record_bytes: u32,
     /// Set if the logs diverge: the leader's largest epoch that is not above the follower's last
-    /// one, and that epoch's end offset on the leader. No records come with it. For a tiered
-    /// partition, the bytes are a producer snapshot as of `log_start`, and an unknown epoch means
-    /// that the follower is out of range.
+    /// one, and that epoch's end offset on the leader. No records come with it. Any record bytes
+    /// are a producer snapshot as of `log_start`, and an unknown epoch means that the follower is
+    /// out of range.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The follower's end offset as the leader counts it, if the follower is in neither the maximal
     /// ISR nor the ELR. Nobody depends on its records above that offset, so it may truncate them if
@@ -148,8 +150,7 @@ pub struct ReportResponse {
     pub failed: Vec<(TopicId, PartitionIndex, ReplicaError)>,
 }
 
-/// A replica's request to any peer for the batches of a range that it cannot read. Sent only once
-/// the metadata version enables range repair.
+/// A replica's request to any peer for the batches of a range that it cannot read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeRequest {
     /// The topic.
@@ -213,8 +214,8 @@ pub enum ReplicaError {
     /// The request is not the next one of its session: begin a new one.
     #[error("the request is not the next of its fetch session")]
     SessionEpoch,
-    /// What the session knows of the partition may be out of date, because its replicas changed:
-    /// name it again.
+    /// The follower must send its position in the partition again, for instance because the
+    /// replicas changed, or because its records did not fit the response.
     #[error("the partition's replicas changed: name it again")]
     NameAgain,
     /// The leader is overloaded, starting or stopping: retry later.
@@ -287,9 +288,9 @@ impl FetchResponse {
         self.partitions.iter().map(|p| u64::from(named(p))).sum()
     }
 
-    /// Each partition with its record bytes. They are slices of the frame that they came in, so
-    /// nothing is copied; except where a partition's bytes lie in more than one piece, or are so few
-    /// that they would hold on to a much larger frame for as long as they are kept.
+    /// Pairs each partition with its record bytes, which are slices of the received frame. They are
+    /// copied only if they span several pieces, or if they would keep a much larger frame in
+    /// memory.
     ///
     /// # Errors
     /// [`Error::Malformed`] when there are fewer bytes than the partitions say.
@@ -306,7 +307,7 @@ impl FetchResponse {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
             let few = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
-            // The batches of a small group leave the tail cache together.
+            // A small frame is not copied from, because its batches leave the tail cache together.
             let few = few && frame_bytes > SMALL_GROUP_BYTES_MAX;
             let few = few || (has_large && bytes.len() * 2 <= frame_bytes);
             partitions.push((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }));

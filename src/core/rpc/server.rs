@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - No call is read before the caller's hello and certificate have been checked.
-//! - Connections are bounded in all and per address, and more tightly until they have identified
+//! - Connections are limited in total and per address, and more tightly until they have identified
 //!   themselves.
 
 use super::connect::peer::claim;
@@ -111,7 +111,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         }))
     }
 
-    /// Accepts half as many again as this share, and half of it before they identify themselves.
+    /// Limits the port by its `share` of file descriptors. It accepts 1.5 times that many
+    /// connections, of which at most half the share may be unidentified.
     pub fn within_descriptors(self, share: usize) -> Self {
         self.0.crowd.lock().share = Some(share);
         self
@@ -166,7 +167,8 @@ impl<R, C, P> Seat<R, C, P> {
         let mut crowd = inner.crowd.lock();
         let here = crowd.by_address.get(&address).copied().unwrap_or_default();
         let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
-        // Pings and relays need more. Unidentified callers cannot use that part.
+        // Pings and relays need connections beyond the share. Unidentified callers cannot use
+        // those.
         if crowd.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
@@ -186,7 +188,7 @@ impl<R, C, P> Seat<R, C, P> {
         Ok(Self { inner: Arc::clone(inner), address, nameless: true })
     }
 
-    /// The connection has said who it is.
+    /// Notes that the caller has identified itself.
     fn named(&mut self) {
         if std::mem::take(&mut self.nameless) {
             self.inner.crowd.lock().change(self.address, |count| count.nameless -= 1);
@@ -421,7 +423,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     fn look_at(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
         let own = self.pool.own();
         let (oldest, newest) = self.pool.live.versions();
-        // Every release may ask who is here.
+        // A probe is accepted in any version, so that every release can identify this node.
         let oldest = if class == Class::Probe { VERSIONS.0 } else { oldest };
         let version = hello.versions.1.min(newest);
         if version < hello.versions.0.max(oldest) {
@@ -499,7 +501,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         let Handlers { raft, control, replica } = self.handlers.clone();
         let own = Arc::clone(&self.identity);
         let relay = Arc::clone(&self.pool.relay);
-        // Nothing else would close it when its certificate is no longer trusted.
+        // A joining process has no node id, so its connection gets a time limit. Nothing else would
+        // close it when its certificate is no longer trusted.
         let is_temporary = caller.node.is_none() && self.pool.live.trust.is_some();
         let serving = async {
             match class {

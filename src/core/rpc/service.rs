@@ -1,7 +1,7 @@
 //! The services, as tarpc knows them, and the numbers of their calls on the wire.
 //!
-//! tarpc keeps track of calls, deadlines and cancellations. What is on the wire is ours
-//! ([`super::frame`]): tarpc's own encoding of deadlines would let a peer panic the receiver, and
+//! tarpc keeps track of calls, deadlines and cancellations, but the wire format is this crate's
+//! ([`super::frame`]). tarpc's own encoding of deadlines would let a peer panic the receiver, and
 //! its encoding of bytes copies them.
 
 use super::Payload;
@@ -230,7 +230,7 @@ impl<R: WireResponse> Outgoing for Response<R> {
     fn into_frame(self) -> Option<Frame> {
         let (call, reply) = match self.message {
             Ok(response) => response.into_parts(),
-            // tarpc itself turned the call away: too many at once.
+            // tarpc itself refused the call, because too many were in flight.
             Err(error) => (0, Err(Declined(error.to_string()))),
         };
         let (kind, (head, raw)) = match reply {

@@ -1,4 +1,4 @@
-//! TLS on the rpc port, for both ends. `security::trust` decides whom to believe.
+//! TLS on the rpc port, for both ends. `purlin_security::trust` decides which certificates count.
 
 use purlin_base::metrics;
 use purlin_security::tls::Failure;

@@ -94,6 +94,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
+    /// Makes the transport wait for `frame_semaphore` before it receives a huge frame.
     pub(super) fn behind(self, frame_semaphore: FrameSemaphore) -> Self {
         Self { frame_semaphore, ..self }
     }
@@ -300,7 +301,7 @@ where
         if this.poll_send(cx).is_pending() {
             return Poll::Pending;
         }
-        // What is left of the socket goes with the transport.
+        // A failed shutdown is ignored, because dropping the transport closes the socket.
         Pin::new(&mut this.io).poll_shutdown(cx).map(|_| Ok(()))
     }
 }

@@ -1,4 +1,5 @@
-//! The calling side: a caller writes its own request, and the connection's task reads the responses.
+//! The client side of a bulk connection: each caller writes its own request, and the connection's
+//! task reads the responses.
 //!
 //! The time in which a large response trickles in does not count against any call. Otherwise a follower
 //! on a slow link would give up responses that are on their way, and its retries would queue behind them.
@@ -26,7 +27,7 @@ type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
 /// A response that arrives faster than this extends no deadline, so a busy link hides no lost call.
 const SLOW_RESPONSE: Duration = Duration::from_millis(250);
 
-/// How much longer slow responses let a call take.
+/// The most by which slow responses extend a call's deadline.
 const EXTENSION_MAX: Duration = Duration::from_secs(120);
 
 struct Call<Resp> {
@@ -41,11 +42,12 @@ struct Call<Resp> {
 /// calls.
 struct State<Req, Resp> {
     transport: Wire<Req, Resp>,
-    /// The socket and the timer wake only this task, whoever has used them.
+    /// The waker of the connection's task. The socket and the timer wake only that task, even if a
+    /// caller has polled them.
     task: Waker,
     calls: Vec<Call<Resp>>,
     next_id: u64,
-    /// When the large response began to arrive that is still incomplete.
+    /// When the large response that is being received began to arrive.
     receiving_since: Option<Instant>,
     alarm: Alarm,
     end: End,

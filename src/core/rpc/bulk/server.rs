@@ -1,4 +1,5 @@
-//! The responding side: the connection's task polls its calls.
+//! The server side of a bulk connection. The connection's task polls the calls itself, instead of
+//! spawning them.
 
 use crate::frame_bytes_max;
 use crate::handshake::Class;
@@ -31,7 +32,7 @@ struct Call {
     future: BoxFuture<'static, Outcome>,
 }
 
-/// Resolves when the connection ends.
+/// Serves one bulk connection. The future resolves when the connection ends.
 pub(crate) struct Connection {
     transport: Transport<Socket, ClientMessage<ReplicaRequest>, Response<ReplicaResponse>>,
     service: Service,

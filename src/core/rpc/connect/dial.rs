@@ -1,7 +1,7 @@
 //! Opens a connection to another node: resolves its name, connects and runs the handshake.
 //!
-//! Invariant: only the hello is sent here, so after any error the caller knows that its call was
-//! not carried out.
+//! Invariant: no call is sent here, so after any error the caller knows that its call was not
+//! carried out.
 
 use super::relay::{Order, Relay};
 use crate::Error;
@@ -360,7 +360,8 @@ pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
 
 async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
-    // A process that dies resets what waited to be accepted, and only the next attempt is refused.
+    // A dying process resets the connections that wait to be accepted, and only the next attempt is
+    // refused. So a reset is retried.
     for _ in 0..3 {
         match greet(address, Class::Probe, &hello, trust, None, until).await {
             Ok((_, response)) => return Alive::Responds(identity_in(&response).clone()),

@@ -148,7 +148,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
             match self.step() {
                 Step::Use(link) => return Ok(link),
                 Step::Await(mut outcome) => {
-                    // One attempt serves all who wait.
+                    // All waiting calls share one attempt to connect.
                     return match outcome.wait_for(Option::is_some).await.map(|o| o.clone()) {
                         Ok(Some(dialled)) => dialled,
                         _ => Err(self.unreachable("the attempt to connect was given up")),
@@ -341,7 +341,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
     }
 }
 
-/// Refuses what the other side would refuse to read.
+/// Fails if the payload exceeds the frame limit of the other side.
 pub(crate) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     // The margin is for the frame's header.
     let bytes = payload.length();
@@ -349,7 +349,8 @@ pub(crate) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// On the wire, this refusal shares its number with two that prove nothing. Every release words it alike.
+/// The text by which a duplicate node id is recognised. Two other refusals share its reason number
+/// without proving a duplicate. Every release uses these words.
 const DUPLICATE: &str = "another process with that id responds at";
 
 /// Whether a connection was refused because two live processes have one node id.
@@ -529,8 +530,8 @@ impl RaftPeer {
 }
 
 impl ControlPeer {
-    /// Waits for a connection, without sending anything: a caller that cannot take back what it
-    /// sends can still turn elsewhere while it waits here.
+    /// Waits for a connection without sending a call. Until then, a caller can still safely turn to
+    /// another node.
     ///
     /// # Errors
     /// As [`RaftPeer::append_entries`], and never [`Error::Unknown`].

@@ -47,7 +47,7 @@ const RELAY_BUFFER_BYTES: usize = 64 * 1024;
 /// Milliseconds without progress after which a relayed connection is closed. Both ends ping.
 const RELAY_SILENCE_MS: u64 = 10_000;
 
-/// Its first byte begins neither a hello nor TLS.
+/// The first byte differs from that of a hello and of a TLS handshake.
 const MAGIC: [u8; 4] = *b"\xF7PRL";
 
 pub(crate) type Ticket = [u8; 16];
@@ -59,7 +59,7 @@ pub struct Hop {
     pub address: String,
 }
 
-/// What a ticket is for.
+/// The relayed connection that a ticket allows.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) target: NodeId,
@@ -92,7 +92,7 @@ impl Relay {
         Arc::new(Self { own, live, direct: SlotsOf::default(), routes, tickets })
     }
 
-    /// Calls to `node` over its own link.
+    /// Control calls to `node` on a connection that is never relayed.
     pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
         ControlPeer(self.direct.of(node, address, Class::Control, (&self.own, &self.live, None)))
     }
@@ -147,7 +147,8 @@ impl Relay {
                 socket.write_all(&preface(&ticket, &self.own.rpc)).await?;
                 match socket.read_u8().await? {
                     0 => Ok(socket),
-                    // Only a full port responds before it has read anything.
+                    // Any other byte begins a refusal, which a port sends unasked only if it is
+                    // full.
                     _ => {
                         Err(io::Error::other("it is out of connections; raise its open file limit"))
                     }

@@ -1,7 +1,8 @@
 //! Connections that a node opens for a caller of its HTTP port or console.
 //!
-//! Each states the caller's principal, address and token's groups. All those to one node share one
-//! connection to its rpc port, the tunnel, so they need neither descriptors nor TLS handshakes of their own.
+//! Each carries the caller's principal, address and token groups. All such connections to one node
+//! are streams in a single connection to its rpc port, the *tunnel*, so they need no file
+//! descriptors or TLS handshakes of their own.
 //!
 //! Invariant: only a peer that passes the handshake as a member can state a principal.
 
@@ -42,7 +43,7 @@ pub trait Delegate: Send + Sync {
     fn accept(self: Arc<Self>, carries: Carries, caller: Session, pipe: Pipe);
 }
 
-/// One attempt serves all who wait.
+/// An attempt to open a tunnel, which all waiting callers share.
 type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
 
 #[derive(Debug, Default)]
@@ -56,7 +57,7 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }
 
-/// The content, the user, the address and the listener.
+/// The first message of a stream: its `Carries`, and the caller's user name, address and listener.
 type Opening = (u8, String, IpAddr, String);
 
 /// The groups follow the opening only if the caller has any.

@@ -1,4 +1,4 @@
-//! Many byte streams in one connection.
+//! Multiplexes byte streams over one connection, with flow control for each stream.
 //!
 //! ```text
 //! 0   kind    u8   1 open, 2 data, 3 credit, 4 close, 5 ping
@@ -69,7 +69,7 @@ struct Flow {
     unread: AtomicUsize,
 }
 
-/// The end of a tunnel says nothing about its peer's health, so it is never reported as a loss.
+/// Ends a tunnel. That says nothing about the peer's health, so no disconnection is reported.
 pub(super) fn close(end: &End) {
     end.set(OURS.to_owned());
 }
@@ -205,7 +205,8 @@ impl Tunnel {
             let mut delivered = 0;
             while let Some(chunk) = arrivals.recv().await {
                 delivered += chunk.len();
-                // A user that has left may still have bytes on their way out.
+                // The error is ignored, because a user that has closed its end may still have bytes
+                // to send.
                 let _ = writer.send(chunk).await;
                 if delivered >= CREDIT_BYTES {
                     delivered -= CREDIT_BYTES;
