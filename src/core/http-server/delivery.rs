@@ -114,7 +114,8 @@ impl Flushed {
         self.waiting.append(&mut self.buffered.0.lock());
     }
 
-    /// Settles the deliveries whose fate is known. Returns whether the kernel has sent more.
+    /// Confirms the waiting deliveries if the kernel has sent everything, and drops them if the
+    /// connection broke. Returns whether the kernel has sent more since the last check.
     pub(super) fn check(&mut self) -> bool {
         if self.waiting.is_empty() {
             return false;

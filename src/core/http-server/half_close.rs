@@ -1,8 +1,8 @@
-//! A client that closes its sending side after a request, as `nc` and `socat` do.
+//! Lets a client close its sending side after a request, as `nc` and `socat` do.
 //!
-//! That looks the same as a client that has left, so hyper drops the request. For a poll that is right,
-//! and hyper's own option would apply to polls too. For other requests, the end of the input is hidden
-//! from hyper until the response is written.
+//! hyper takes that for a client that has left, and drops the request. That is right for a long
+//! poll, so hyper's own option, which applies to all requests, is not used. For other requests, the
+//! end of the input is hidden from hyper until the response is written.
 
 use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};

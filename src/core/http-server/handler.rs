@@ -37,17 +37,17 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// Further caps on connections: in all, and from this address.
+    /// Further limits on connections: the total, and the number from this address.
     fn connection_caps(&self, _address: IpAddr) -> (usize, usize) {
         (usize::MAX, usize::MAX)
     }
 
-    /// What a new connection holds while it is open; `None` closes it.
+    /// Returns a guard that a new connection holds while it is open, or `None` to close it.
     fn admit(&self, _address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
         Box::pin(async { Some(Box::new(()) as _) })
     }
 
-    /// Whether a request goes on if its client closes the sending side after it. That takes
+    /// Whether a request continues if its client closes the sending side after it. That needs
     /// [`Self::protects_requests`]. Otherwise the client counts as gone.
     fn outlasts_half_close(&self, _request: &Request) -> bool {
         false
@@ -59,6 +59,7 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// A stalled client was disconnected because others wait for the memory of [`Responses`](crate::Responses).
+    /// Is called when a stalled client is disconnected because others wait for the memory of
+    /// [`Responses`](crate::Responses).
     fn note_eviction(&self) {}
 }

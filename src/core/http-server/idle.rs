@@ -1,5 +1,5 @@
-//! How long a connection has gone without a response. What a client sends does not count, or else it
-//! could hold a connection by sending slowly.
+//! Tracks how long a connection has been idle. Only responses and the start of a protected request
+//! count as activity. Otherwise a client could hold a connection by sending slowly.
 
 use super::half_close::HalfClose;
 use super::responses::Charged;

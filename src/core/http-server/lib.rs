@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - A port's connections, their handshakes and their request heads are bounded.
-//! - On a full port a new connection replaces the one that has been idle longest, so idle ones
-//!   cannot lock a probe out.
+//! - On a full port a new connection replaces the one that has been idle longest, so that idle
+//!   connections cannot lock out a health check.
 //! - A connection holds one response at a time, also if its client pipelines. [`Responses`]
 //!   reserves the memory for it.
 

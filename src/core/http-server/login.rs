@@ -79,7 +79,7 @@ impl Login {
         !matches!(self.validity, Validity::Unlimited)
     }
 
-    /// Whether the login still holds, for a request that lasts.
+    /// Checks that the login has not expired or been revoked, for a long-running request.
     pub fn check(&self, rules: CurrentRules<'_>) -> Result<(), LoginError> {
         let user = self.session.principal.name();
         let holds = match &self.validity {

@@ -1,4 +1,4 @@
-//! A port's open connections, and which one yields to a new one.
+//! Tracks a port's open connections, and chooses which one to close for a new one.
 
 use super::idle::Activity;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The memory of one port's responses, where their size is known only once they are built.
+//! Bounds the memory of one port's responses, whose size is known only once they are built.
 //!
 //! ```text
 //! wait for a turn → build → small, or it fits → send, and hold its memory until it is sent
@@ -7,9 +7,10 @@
 //! ```
 //!
 //! Invariants:
-//! - A response that grows with the cluster is built in a turn, so few are built at once.
+//! - A response that grows with the cluster needs a *turn*, one of a few permits, to be built.
 //! - No turn is held while a client reads, so a small response never waits for a slow client.
-//! - A read that waits for memory holds no response. Of other requests, only a few may wait.
+//! - A read-only request drops its response while it waits for memory, and builds it again. Other
+//!   requests keep theirs, so only `KEPT_MAX` of them may wait.
 //! - A response is charged at most half of the pool, so one slow reader cannot block the others.
 
 use axum::body::{HttpBody as _, to_bytes};
@@ -36,7 +37,8 @@ pub const STALL: Duration = Duration::from_secs(10);
 /// its connections.
 const UNCHARGED_BYTES_MAX: usize = 32 * 1024;
 
-/// Work that takes longer waits for a failed node or disk, and must not hold up the other requests.
+/// How long a request holds its turn. Work that takes longer is probably waiting for a failed node
+/// or disk, so it continues without the turn.
 const TURN_MAX: Duration = Duration::from_secs(3);
 
 /// Names the caller that a response is charged to, and that takes turns with other callers.
@@ -89,7 +91,7 @@ impl Responses {
         self.pool.held()
     }
 
-    /// Responds to a request that changes nothing, because `build` may run several times. If the
+    /// Builds the response to a request that changes nothing. `build` may run several times. If the
     /// response grows with the cluster, `turns` must bound how many are built at once.
     pub async fn build<E: From<ResponsePoolBusy> + Send + 'static>(
         &self,
@@ -158,7 +160,8 @@ impl Responses {
         timeout_at(deadline, wait).await.map_err(|_| ResponsePoolBusy)
     }
 
-    /// The lease goes with the bytes, because hyper drops a body long before it has sent them.
+    /// Attaches the lease to the body's bytes, because hyper drops a body long before it has sent
+    /// them.
     async fn attach(&self, mut lease: Lease, response: Response) -> Response {
         let (mut head, body) = response.into_parts();
         let Ok(bytes) = to_bytes(body, usize::MAX).await else { return failed() };
@@ -172,8 +175,8 @@ fn failed() -> Response {
     StatusCode::INTERNAL_SERVER_ERROR.into_response()
 }
 
-/// The turn belongs to a task of its own. Otherwise a client that leaves would free it, while its
-/// work goes on in another thread.
+/// Runs `work` in a turn. A task of its own holds the turn. Otherwise a client that leaves would
+/// free it while the work goes on in another thread.
 async fn in_turn<E: From<ResponsePoolBusy> + Send + 'static>(
     turns: &Turns,
     owner: &str,

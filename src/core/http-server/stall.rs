@@ -1,6 +1,7 @@
-//! Tells a slow reader from one that has stopped.
+//! Distinguishes a slow reader from one that has stopped.
 //!
-//! The kernel ends a blocked write only after many bytes have left, so those are watched too.
+//! A blocked write resumes only after many bytes have left, so the socket's count of unsent bytes
+//! is watched too.
 
 use purlin_base::env::socket;
 use std::os::fd::RawFd;

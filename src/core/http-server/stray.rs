@@ -1,4 +1,4 @@
-//! Bytes that follow a request without a length.
+//! Detects bytes that follow a request that has neither a length nor chunks.
 //!
 //! Such a request has no body, so hyper takes them for the start of the next request, and its
 //! handler would never learn that the client has sent more.
@@ -8,7 +8,7 @@ use axum::http::{Method, header};
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 
-/// How the bytes end that a connection has received since it last sent any.
+/// Where in a request head the bytes end that a connection has received since it last wrote.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum End {
     #[default]

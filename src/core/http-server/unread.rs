@@ -1,4 +1,4 @@
-//! The rest of a request's body, after a response that did not need it.
+//! Handles the rest of a request's body if the handler has responded without reading it.
 //!
 //! hyper closes such a connection without saying so in the response, and the next request of a client
 //! that pools its connections fails.
@@ -53,7 +53,8 @@ impl Unread {
     }
 }
 
-/// A body as its handler has it. `None` after its end.
+/// A request body that goes back to `Unread` if the handler drops it early. It is `None` after its
+/// end.
 struct Lent(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
 
 impl Drop for Lent {
