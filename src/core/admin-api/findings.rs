@@ -12,9 +12,10 @@ pub struct Code {
     /// Whether it reports loss, corruption, a bad disk, a wrong clock or leftovers. Planned work
     /// must not cause such a finding.
     pub is_alarm: bool,
-    /// Its message is about the cluster, whichever node reports it.
+    /// Whether its message is about the whole cluster, whichever node reports it.
     pub is_of_cluster: bool,
-    /// `cluster health` counts its partitions itself, and does not repeat it for each node.
+    /// Whether `cluster health` counts the affected partitions itself, instead of repeating the
+    /// finding for each node.
     pub is_counted: bool,
 }
 
@@ -46,12 +47,12 @@ impl Code {
         Self { impact, ..self }
     }
 
-    /// The cure as plain text. The page that it links to follows it.
+    /// The remedy as plain text, followed by the manual's pages that it links to.
     pub fn cure(self) -> Option<String> {
         Some(plain(self.explanation()?.cure))
     }
 
-    /// The command that begins the cure.
+    /// The command with which the remedy begins, if there is one.
     pub fn command(self) -> Option<&'static str> {
         self.explanation()?.command
     }

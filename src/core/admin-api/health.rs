@@ -16,7 +16,7 @@ pub enum Impact {
     Impaired,
     /// Clients should use other nodes.
     Unready,
-    /// As `Unready`, and no write commits while this node is in its ISR.
+    /// As `Unready`, and a partition commits no write while this node is in its ISR.
     Unwritable,
 }
 
@@ -64,7 +64,8 @@ pub struct Report {
     /// The node's view of the metadata quorum. Older releases send none.
     #[serde(default)]
     pub quorum: Option<QuorumView>,
-    /// The settings that finalising would store, each with its reason. Absent from older releases.
+    /// The settings that finalising an upgrade would store, each with its reason. Absent from older
+    /// releases.
     #[serde(default)]
     pub kept: Vec<String>,
 }
@@ -78,7 +79,7 @@ pub struct QuorumView {
     pub is_controller: bool,
     /// One more than the index of the node's last metadata entry.
     pub log_end: u64,
-    /// The number of voters that the cluster has stored, if it has one.
+    /// The number of voters that the cluster is configured to have, if it has stored one.
     pub voters_target: Option<usize>,
 }
 
@@ -91,8 +92,8 @@ pub struct Activity {
     pub samples: Vec<Sample>,
 }
 
-/// Rates per second: the end of the interval in Unix milliseconds, bytes produced, bytes fetched
-/// by consumers, and requests. A tuple, to keep reports small.
+/// The load in one interval: its end in Unix milliseconds, and then the bytes produced, the bytes
+/// fetched by consumers and the requests, each per second. It is a tuple to keep reports small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample(pub i64, pub u64, pub u64, pub u64);
 

@@ -1,4 +1,4 @@
-//! A consumer group's position: its one definition, for the commands, the console, metrics and HTTP.
+//! Defines a consumer group's lag once, for the commands, the console, metrics and HTTP.
 
 use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ pub fn lag(committed: Offset, start: Offset, end: Offset) -> i64 {
     end.since(committed.max(start)).max(0)
 }
 
-/// The age of a record. A producer may give it no time, or one in the future.
+/// The age of a record, which is zero for a timestamp in the future, and `None` without one.
 pub fn age_ms(timestamp: TimestampMs, now: TimestampMs) -> Option<i64> {
     (timestamp.0 >= 0).then(|| now.since(timestamp).0.max(0))
 }
@@ -26,7 +26,8 @@ pub struct GroupPosition {
 }
 
 impl GroupPosition {
-    /// The position in a partition with this start and end. Kafka and older releases send no `detail`.
+    /// The position in a partition whose start and end are `range`. Kafka and older releases send
+    /// no `detail`.
     pub fn new(committed: Offset, range: Option<(Offset, Offset)>, detail: Option<Detail>) -> Self {
         let lag = range.map(|(start, end)| lag(committed, start, end));
         let gap = range.map(|(start, _)| start.since(committed)).filter(|gap| *gap > 0);

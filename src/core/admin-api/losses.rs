@@ -1,5 +1,5 @@
-//! Which changes of a topic's configs can lose records. The controller refuses them for a protected
-//! topic by the same rule by which the commands and the console warn of them.
+//! Determines which changes of a topic's configs can lose records. The controller uses this to
+//! refuse them for a protected topic, and the commands and the console to warn of them.
 
 use super::risks::{self, Risk};
 
@@ -30,9 +30,9 @@ pub const CONFIGS: [(&str, Option<&str>); 9] = [
 /// One way in which a topic keeps less than before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
-    /// Records expire after these milliseconds.
+    /// Records now expire after this many milliseconds.
     Age(u64),
-    /// A partition keeps only these bytes.
+    /// A partition now keeps only this many bytes.
     Size(u64),
     Compaction,
     EarlierCompaction,
@@ -74,7 +74,7 @@ impl Values<'_> {
         self.0(config).is_some_and(|list| list.split(',').any(matches))
     }
 
-    /// A negative number means no limit.
+    /// The value as a limit. A negative or missing one means no limit.
     fn number(self, config: &str) -> u64 {
         self.0(config).and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX)
     }

@@ -1,5 +1,5 @@
-//! The positions of groups, on their way from the coordinators to the catalog of tiered storage.
-//! Pages travel between nodes, so the order of their fields is a format.
+//! The positions of groups, as the coordinators send them for the catalog of tiered storage. Pages
+//! travel between nodes, so the order of their fields is part of the wire format.
 
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub struct SharePosition {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub start: Offset,
-    /// Inclusive ranges above the start.
+    /// The finished offsets above `start`, as inclusive ranges.
     pub finished: Vec<(Offset, Offset)>,
 }
 
@@ -38,7 +38,7 @@ pub struct OffsetsCursor {
     pub after: Option<(String, PartitionIndex)>,
 }
 
-/// Some of the groups of one shard.
+/// One page of the groups of a coordinator shard.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct OffsetsPage {
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,

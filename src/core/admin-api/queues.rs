@@ -11,14 +11,16 @@ pub struct QueueFigures {
     pub partition: i32,
     pub leader: NodeId,
     pub start_offset: i64,
-    /// Unfinished offsets below the high watermark, including the next three kinds.
+    /// The unfinished offsets below the high watermark. They include `in_flight`, `backing_off` and
+    /// `dead_letters_waiting`.
     pub backlog: u64,
     pub in_flight: u64,
     pub backing_off: u64,
     pub dead_letters_waiting: u64,
     /// The age of the oldest unfinished record, by the timestamp of its batch.
     pub oldest_age_ms: Option<u64>,
-    /// This and the next two count since the leader loaded the share-partition.
+    /// `accepted`, `redeliveries` and `dead_letters` count since the leader loaded the
+    /// share-partition.
     pub accepted: u64,
     pub redeliveries: u64,
     pub dead_letters: u64,
@@ -29,7 +31,7 @@ pub struct QueueFigures {
     pub waits: Waits,
 }
 
-/// The records of a share-partition that wait, and those that retention threatens or took.
+/// The records of a share-partition that wait, and those that retention may delete or has deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waits {
     pub delayed: u64,
@@ -50,8 +52,8 @@ pub struct Waits {
     pub unreadable: Option<String>,
 }
 
-/// This prefix and a group's name form the name of the share group that has finished the redriven
-/// dead letters.
+/// A share group with this prefix before a group's name tracks which of that group's dead letters
+/// were redriven.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 
 /// The figures of all leaders.

@@ -30,7 +30,7 @@ pub enum Order {
         topic: String,
         pinned: bool,
     },
-    /// The replication factor of this topic, or of all, no longer grows as nodes join.
+    /// Stops the replication factor of this topic, or of all topics, from growing as nodes join.
     KeepFactor {
         topic: Option<String>,
     },
@@ -141,7 +141,7 @@ pub struct HealingStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskWeight {
     pub node: NodeId,
-    /// In proportion to the size of its disk.
+    /// The node's weight, which is proportional to the size of its disk.
     pub share: u64,
     /// Whether its disk has passed the threshold.
     pub crowded: bool,
@@ -187,7 +187,7 @@ pub struct FullDisk {
     pub progress: Progress,
 }
 
-/// The replicas that should leave one node, or their racks.
+/// How many of the replicas that should leave a node or a rack are moving, queued or blocked.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub moving: usize,

@@ -1,4 +1,5 @@
-//! Share requests without a session, whose locks belong to receipts. They carry `RECEIPT_TAG`.
+//! Share-group requests without a share session. Their record locks belong to receipts that are
+//! given to workers, and they carry `RECEIPT_TAG`.
 
 /// The most jobs that one request acquires, and the most receipts that it acknowledges in one
 /// partition.
@@ -29,7 +30,8 @@ pub enum FetchMode {
     Watch,
     Take {
         holder: Holder,
-        /// False if the worker gets jobs of another leader too, which rules out a last attempt.
+        /// False if the worker already has jobs from another fetch. The response then includes no
+        /// job that is on its last attempt.
         is_first: bool,
     },
 }

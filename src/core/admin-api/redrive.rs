@@ -1,20 +1,23 @@
-//! The rules by which a redrive sends each dead letter once. The client and the simulation share them.
+//! The state machine by which a redrive sends each dead letter back exactly once. The client and
+//! the simulation share it.
 //!
-//! A new attempt announces, writes and saves. One that resumes searches and validates first. If it
-//! then writes nothing, it fences the earlier batch, and searches again.
+//! A run first stores an *intent*, which lists the letters of its next batch. It then writes the
+//! batch, and saves the letters as done. A run that finds an earlier intent first searches the
+//! target for that batch, and validates the letters. If it then writes nothing, it fences the
+//! earlier batch, and searches again.
 //!
 //! Invariants:
 //! - A batch is written only after its intent is stored, and has a producer epoch of its own.
-//! - The batches of one epoch are prefixes of its letters. A partition takes only one of them,
-//!   and its length tells which.
+//! - Every batch of one epoch is a prefix of the intent's letters, followed by its omitted ones. A
+//!   partition accepts only one such batch, and its length tells which.
 //! - An intent is replaced only once its batch is saved, or can no longer arrive.
 
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The producer id and epoch of the runs' transactional id, so that a later run can fence an
-/// earlier one on any cluster.
+/// The producer id and epoch of a run. All runs share a transactional id, so that a later run can
+/// fence an earlier one on any cluster.
 pub type Producer = (ProducerId, ProducerEpoch);
 
 /// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
@@ -50,7 +53,7 @@ impl Done {
 pub struct Intent {
     pub target: (String, i32),
     pub producer: Producer,
-    /// The batch is not below this offset.
+    /// The lowest offset in the target at which the batch can be.
     pub min_offset: Offset,
     /// The offsets of the batch's dead letters, ascending.
     letters: Vec<Offset>,
@@ -169,7 +172,7 @@ impl Attempt {
         &self.intent
     }
 
-    /// Takes the number of records in the batch that was found.
+    /// Takes the result of `Step::Search`: the number of records in the batch, if one was found.
     pub fn searched(&mut self, found: Option<usize>, done: &mut Done) {
         self.step = match found {
             Some(count) if count >= self.intent.letters.len() => {
@@ -191,7 +194,8 @@ impl Attempt {
         } else if invalid.is_empty() {
             Step::Write
         } else {
-            // Under another epoch, the valid ones could arrive beside the whole batch.
+            // The valid letters keep this epoch. Under a new one, the partition could accept both
+            // them and the earlier, whole batch.
             self.intent.letters = valid;
             self.intent.omitted.splice(..0, invalid);
             Step::Announce

@@ -11,7 +11,7 @@ pub const NOT_ENABLED: u32 = 50101;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub method: String,
-    /// Percent-encoded, with its query.
+    /// The path, percent-encoded and with its query.
     pub path: String,
     pub body: String,
 }

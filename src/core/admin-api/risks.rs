@@ -11,7 +11,8 @@ pub const PROTECTION_CONFIG: &str = "purlin.deletion.protection";
 pub struct Risk {
     /// The console's pages find the text by this name.
     pub name: &'static str,
-    /// Whole sentences. `{records}` and `{topics}` stand for what the action affects.
+    /// The warning, in whole sentences. `{records}` and `{topics}` stand for what the action
+    /// affects.
     pub text: &'static str,
 }
 

@@ -10,21 +10,22 @@ pub const RESTORE_TAG: u32 = 10_001;
 pub const HORIZON_TAG: u32 = 10_002;
 /// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`.
 pub const ATTACH_TAG: u32 = 10_003;
-/// Metadata: a node without a quorum returns it, empty, if the request has it.
+/// Metadata: a node without a quorum echoes this tag, empty, if the request has it.
 pub const NO_QUORUM_TAG: u32 = 10_004;
 /// Fetch: a mirror or a backup also gets the empty batches that hold idempotency keys.
 pub const COPIER_TAG: u32 = 10_005;
 /// A partition of a Produce response: how many records the stored batch of an idempotency key has.
 pub const KEY_RECORDS_TAG: u32 = 10_006;
-/// A topic of a Produce request with idempotency keys: the partition count that its sender knows.
-/// A partition with records in the response to [`COPIER_TAG`]: the same.
+/// On a topic of a Produce request with idempotency keys, and on a partition with records in the
+/// response to [`COPIER_TAG`]: the topic's partition count as the sender knows it.
 pub const KNOWN_PARTITIONS_TAG: u32 = 10_007;
 /// A partition of the response to [`HORIZON_TAG`]: which tombstones its leader has removed.
 pub const TOMBSTONES_TAG: u32 = 10_008;
 /// A partition of a Produce response that refuses a new idempotency key: the age in milliseconds of
 /// the key that must expire before another fits.
 pub const KEY_AGE_TAG: u32 = 10_009;
-/// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
+/// ListPartitionReassignments: a `rebalance::Query`. AlterPartitionReassignments: a
+/// `rebalance::Order`.
 pub const REBALANCE_TAG: u32 = 10_100;
 /// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.
 pub const PLANNED_TAG: u32 = 10_101;
@@ -45,7 +46,8 @@ pub const VERIFY_TAG: u32 = 10_300;
 pub const STOP_TAG: u32 = 10_301;
 /// DescribeCluster: a request to the schema registry.
 pub const REGISTRY_TAG: u32 = 10_400;
-/// DescribeAcls: a filter for any resource type includes subjects, which Kafka's tools do not know.
+/// DescribeAcls: makes a filter for any resource type match schema subjects too, which Kafka's
+/// tools do not know.
 pub const SUBJECT_ACLS_TAG: u32 = 10_401;
 /// A partition of AlterShareGroupOffsets: what the group has finished stays finished.
 pub const KEEPS_FINISHED_TAG: u32 = 10_401;
@@ -58,11 +60,12 @@ pub const RESOLUTION_TAG: u32 = 10_501;
 /// DeleteTopics and DeleteRecords: refuses to delete what the bucket lacks. A row of their
 /// responses: what the bucket lacks, as text.
 pub const UNSAVED_TAG: u32 = 10_503;
-/// A row of a DeleteRecords response, which has no field for it: why it was refused, as text.
+/// A row of a DeleteRecords response: why it was refused, as text. Kafka's row has no field for
+/// that.
 pub const REFUSAL_TAG: u32 = 10_504;
 /// DescribeCluster: has the cluster take a restore point now.
 pub const RESTORE_POINT_TAG: u32 = 10_502;
-/// DescribeCluster: `purlin mirror`. A stored offset: that a mirror has copied it.
+/// DescribeCluster: `purlin mirror`. A stored offset: marks it as copied by a mirror.
 pub const MIRROR_TAG: u32 = 10_600;
 /// A group of OffsetFetch: requests the details of its position, and each partition carries them.
 /// A stored offset: how much was deleted unread.

@@ -24,7 +24,7 @@ impl TierUsage {
         serde_json::from_slice(bytes).ok()
     }
 
-    /// Takes another replica's report if that is the leader's, or else newer.
+    /// Keeps the better of two replicas' reports: the leader's, or else the one with more uploaded.
     pub fn merge(&mut self, other: Self) {
         let rank = |usage: &Self| (usage.pending_bytes.is_some(), usage.remote_end_offset);
         *self = std::cmp::max_by_key(*self, other, rank);
