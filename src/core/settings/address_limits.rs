@@ -1,4 +1,4 @@
-//! The entries of `max.connections.per.ip.overrides`.
+//! Parses `max.connections.per.ip.overrides`.
 
 use super::entries;
 use core::net::IpAddr;

@@ -9,7 +9,7 @@ use super::{Dynamic, Owner, Setting};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeOutcome {
     Works,
-    /// The value is stored and described, and changes nothing.
+    /// The value is stored, and DescribeConfigs shows it, but it has no effect.
     Ignored,
     /// The change is refused, and the text says what to do instead.
     Refused(&'static str),

@@ -1,12 +1,14 @@
-//! Settings of a node: flags, then `PURLIN_*` environment, then Kafka's variables, then a TOML or
-//! properties file, then what is saved in the data directory, then the image's defaults.
+//! Loads the settings of a node. In order of precedence, they come from flags, `PURLIN_*`
+//! variables, Kafka's variables, a TOML or properties file, `node.toml` in the data directory, and
+//! the image's defaults.
 //!
 //! This module turns text into a [`NodeConfig`]. The addresses and the identity are Purlin's own
 //! settings. All others have Kafka's broker config names, such as `num.partitions`, which the
 //! caller passes in as a list.
 //!
 //! Invariants:
-//! - No key is ignored silently. A misspelled one is an error with a suggestion, in every source.
+//! - No unknown key is ignored silently. A misspelled one is an error with a suggestion, in every
+//!   source.
 //! - A key that is removed from the config file does not stay in force through `node.toml`.
 //!
 //! Loading never binds a port or creates a file, and reads only the settings files.
@@ -126,8 +128,8 @@ fn suggestion_text(suggestion: Option<&str>) -> String {
 pub enum StartMode {
     /// Make a new cluster with this node as its first; the directory must hold no node yet.
     Init,
-    /// Become another node of the cluster that the seeds belong to; the directory must hold no node
-    /// yet, or one whose join did not come to its end.
+    /// Join the cluster that the seeds belong to. The directory must hold no node yet, or one whose
+    /// join did not finish.
     Join,
     /// Start the node that the directory holds.
     Start,
@@ -177,8 +179,8 @@ pub struct NodeConfig {
     pub mode: StartMode,
     /// The directory that holds all of the node's data.
     pub data_dir: PathBuf,
-    /// The wanted node id. `None`: the kept one, [`NODE_ID_DEFAULT`] for a new cluster's first node, or
-    /// the next free one for a node that joins.
+    /// The requested node id. With `None`, a node keeps its stored id, a new cluster's first node
+    /// gets [`NODE_ID_DEFAULT`], and a node that joins gets the next free one.
     pub node_id: Option<NodeId>,
     /// Listener for Kafka clients. Port 0 takes any free one.
     pub kafka: HostPort,

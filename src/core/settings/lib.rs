@@ -73,7 +73,8 @@ impl Setting {
         self.is_reloadable || self.topic_config().is_some()
     }
 
-    /// Whether another cluster's default for a topic config could delete records that this one keeps.
+    /// Whether another cluster's default for this topic config could delete records that this
+    /// cluster keeps.
     pub fn protects_records(&self) -> bool {
         let mut defaults = self.synonyms.iter().filter_map(|synonym| broker(synonym.name));
         !self.is_local && defaults.any(|setting| setting.safer.is_some())
@@ -85,8 +86,9 @@ impl Setting {
     }
 }
 
-/// Lets configs from several layers stand together on one topic. The cleaner obeys a minimum lag that
-/// exceeds the maximum, but a topic cannot be given both.
+/// Makes configs that were merged from several layers valid on one topic. It raises the maximum
+/// compaction lag to the minimum, because the cleaner obeys a minimum that exceeds the maximum, but
+/// a topic cannot be given such a pair.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
     let own = Only(Some(configs));
     let maximum = topic::MAX_COMPACTION_LAG_MS;

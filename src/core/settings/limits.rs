@@ -15,7 +15,7 @@ pub const RAFT_HEARTBEAT_MS: u64 = 60;
 /// The longest election timeout of Raft, in milliseconds.
 pub const RAFT_ELECTION_MS_MAX: u64 = 400;
 
-/// Members of the Raft group that vote, as long as there are so many nodes.
+/// The default number of voters in the metadata quorum, if the cluster has that many nodes.
 pub const METADATA_VOTERS: usize = 3;
 
 /// Milliseconds between two heartbeats of a broker to the controller.
@@ -24,11 +24,11 @@ pub const BROKER_HEARTBEAT_MS: u64 = 100;
 /// Milliseconds without a heartbeat after which a broker is fenced.
 pub const BROKER_SESSION_TIMEOUT_MS: u64 = 1_000;
 
-/// Seconds between two looks at whether preferred replicas lead.
+/// Seconds between two checks of whether the preferred replicas lead.
 pub const LEADER_REBALANCE_INTERVAL_S: u64 = 300;
 
-/// Client connections from one address (`max.connections.per.ip`): one peer alone cannot keep all
-/// others out.
+/// The default of `max.connections.per.ip`. It is below the total, so that one client cannot lock
+/// out all others.
 pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT: usize = 8_000;
 
 const _: () = assert!(FETCH_BYTES_MAX < REQUEST_BYTES_MAX);

@@ -6,7 +6,7 @@ use super::{ConfigKind, Owner, Setting, Valid, entries};
 use purlin_base::types::PartitionIndex;
 
 impl Setting {
-    /// Says what is wrong with a value, if anything is.
+    /// Checks a value against the row's type and valid values.
     ///
     /// # Errors
     /// The reason, for people.
@@ -14,8 +14,8 @@ impl Setting {
         check(self, value)
     }
 
-    /// Says what is wrong with a broker config among the settings of one process, if anything is:
-    /// a wrong value, or a config that a process has no say in.
+    /// Checks a broker config that a node's own settings give. It also fails for a config that only
+    /// the cluster, a topic or a command may set.
     ///
     /// # Errors
     /// The reason, for people.

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 /// The broker settings that this node was given. What is not in here is at its default.
 ///
-/// Values were checked against their definitions when they were loaded; a value that does not
-/// parse all the same (a test wrote it) counts as not given.
+/// The values were checked when they were loaded. One that still does not parse, as a test may set,
+/// counts as not given.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerConfig {
     given: BTreeMap<String, String>,

@@ -17,8 +17,8 @@ pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
 /// The variable that the Helm chart sets to the id of the pod.
 pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
-/// The variable that the Helm chart sets to the rpc addresses of first pods that it does not create
-/// yet.
+/// The variable that the Helm chart sets to the rpc addresses of those first pods that it has not
+/// created yet.
 pub const LATER_SEEDS_VARIABLE: &str = "PURLIN_LATER_SEEDS";
 
 /// Variables of other commands under our prefix.

@@ -4,8 +4,9 @@ use super::layer::{Layer, Problems, excerpt};
 use purlin_base::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};
 use std::path::{Path, PathBuf};
 
-/// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all clusters
-/// in one prefix of a bucket. Only for a new node, because another may have data under such a value.
+/// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all
+/// clusters in one prefix of a bucket. It is called only for a new node, because an existing one
+/// may have data under such a value.
 pub(super) fn refuse_placeholders(layer: &Layer, problems: &mut Problems) {
     use crate::broker::{BROKER_RACK, REMOTE_URL};
     for key in ["rack", BROKER_RACK.name, REMOTE_URL.name] {

@@ -72,7 +72,7 @@ pub(super) fn syntax(path: &Path, reason: String) -> Error {
     Error::Syntax { path: path.to_owned(), reason }
 }
 
-/// Reads to the end, because a pipe has no length.
+/// Reads the file up to its size limit. The length is not checked first, because a pipe has none.
 fn read_bytes(path: &Path) -> Result<Vec<u8>, Error> {
     let unreadable = |error| Error::Unreadable { path: path.to_owned(), error };
     let mut bytes = Vec::new();

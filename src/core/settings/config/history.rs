@@ -47,7 +47,7 @@ impl BrokerConfig {
         self.history.reloads.fetch_add(1, Ordering::Release);
     }
 
-    /// Changes with every reload, after the settings have.
+    /// The number of reloads so far. It rises only after the reload's settings are in force.
     pub fn reload_count(&self) -> u64 {
         self.history.reloads.load(Ordering::Acquire)
     }

@@ -3,7 +3,7 @@
 use super::layer::{Layer, Origin, Setting};
 use crate::broker::{ADVERTISED_LISTENERS, KAFKA_VARIABLES_ENABLE, LISTENERS};
 
-/// A start by the image's own command.
+/// Marks a node that the container image's own command has started.
 #[derive(Debug, Clone, Copy)]
 pub struct Image {
     /// Whether the data directory holds no node yet.
@@ -20,7 +20,8 @@ impl Image {
         settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka)
     }
 
-    /// Adds the defaults that `settings` leave open. A saved default is no user's choice.
+    /// Adds the defaults for the keys that `settings` lacks. A default that was saved earlier is
+    /// replaced, because no user chose it.
     pub(super) fn complete(self, settings: &mut Layer) {
         let mut defaults = vec![
             default("kafka", "0.0.0.0:9092"),
@@ -33,7 +34,8 @@ impl Image {
         {
             defaults.push(default("advertise", "localhost:0"));
         }
-        // An older node has ignored Kafka's variables, and a leftover retention would delete its records.
+        // Only a new node reads Kafka's variables. An existing one has ignored them so far, and a
+        // leftover retention setting would delete its records.
         if self.is_new {
             defaults.push(default(KAFKA_VARIABLES_ENABLE.name, "true"));
         }

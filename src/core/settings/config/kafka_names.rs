@@ -59,7 +59,7 @@ pub(super) fn translate(
     for (key, own) in RENAMED {
         let Some(setting) = layer.remove(key) else { continue };
         let value = match own {
-            // Kafka's "choose one for me".
+            // In Kafka, -1 asks for a generated id.
             "node-id" if setting.value == "-1" => Ok(None),
             "data-dir" if items(&setting.value).count() > 1 => {
                 Err("a node has one data directory; name one, or pass --data-dir".to_owned())
@@ -80,7 +80,8 @@ pub(super) fn translate(
     drop_unknown(layer, names, problems);
 }
 
-/// Many of Kafka's files turn unclean elections off. One node has no say in that, but it is the default.
+/// Drops `unclean.leader.election.enable=false`, which many of Kafka's files have. A node may not
+/// set that config, but the value is the default, so a warning is enough.
 pub(super) fn drop_restated_default(layer: &mut Layer, problems: &mut Problems) {
     if layer.get(UNCLEAN).is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("false"))
         && let Some(setting) = layer.remove(UNCLEAN)
@@ -92,7 +93,8 @@ pub(super) fn drop_restated_default(layer: &mut Layer, problems: &mut Problems) 
     }
 }
 
-/// Kafka ignores unknown keys. Here they are errors where ignoring one could lose or expose data.
+/// Removes unknown keys. Kafka ignores them, but here one is an error if ignoring it could lose or
+/// expose data.
 fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     let is_setting = |key: &str| is_known(key, names);
     let names = || names.iter().copied();
@@ -131,7 +133,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     }
 }
 
-/// Removes the controllers' listeners, whose work the rpc port does, and puts the brokers' last.
+/// Removes the controller listeners, which the rpc port replaces, and moves the inter-broker
+/// listener to the end.
 fn keep_client_listeners(layer: &mut Layer) {
     let value = |key: &str| layer.get(key).map_or(String::new(), |setting| setting.value.clone());
     let controllers = value("controller.listener.names");

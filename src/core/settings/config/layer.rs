@@ -95,7 +95,7 @@ pub(super) fn nearest<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Op
     names
         .map(|name| {
             let lower = name.to_lowercase();
-            // A topic config in place of its broker default, or a name without its prefix.
+            // The key may be a topic config in place of its broker default, or lack its prefix.
             let prefix = lower.strip_suffix(&key);
             let similarity = match prefix {
                 Some("log." | "log_" | "purlin." | "purlin_") => 1.0,

@@ -190,7 +190,8 @@ impl NodeConfig {
                 _ => 1,
             })
         };
-        // `node.toml` has both, and a person who edits it means the list.
+        // `node.toml` saves both keys. If both come from there, the list wins, because that is the
+        // one that a person would edit.
         let wins = |own: &str, list: &str| rank(own) >= rank(list) && rank(own) > Some(0);
         let (Ok(mut bound), Ok(mut advertised)) = (
             entries(LISTENERS, self.broker.get(LISTENERS)),

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Provisions {
-    /// Defaults that all nodes must agree on. `None` if this node's settings have no say in them.
+    /// The cluster-wide configs that this node's settings give. `None` unless the node runs in a
+    /// pod or reads Kafka's variables.
     pub cluster_defaults: Option<BTreeMap<String, String>>,
     /// The topics that the node creates at each start, unless they exist.
     pub topics: Vec<WantedTopic>,
     /// The id that a new node takes if it is free.
     pub preferred_id: Option<NodeId>,
-    /// Whether the node is the first of Kafka's voters, which creates the cluster. `None` if they name no other node.
+    /// Whether the node is the first of Kafka's voters, which creates the cluster. `None` if the
+    /// list of voters names no other node.
     pub is_first_voter: Option<bool>,
     /// A variable that asks for TLS or logins between the nodes.
     pub secured_by: Option<String>,

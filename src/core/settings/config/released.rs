@@ -4,7 +4,7 @@
 use super::split_listener_key;
 use crate::broker::names;
 
-/// The settings that the previous release lacks. A release empties this list.
+/// The settings that the previous release lacks. This list is emptied with each release.
 const ADDED: &[&str] = &[
     names::HTTP_ALLOWED_HOSTS,
     names::KAFKA_PROPERTIES_FILE,

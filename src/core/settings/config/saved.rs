@@ -1,7 +1,7 @@
 //! `node.toml`: the saved settings, each with a comment that names its origin.
 //!
-//! The previous release rejects unknown keys, so all that it does not know is in comments: the
-//! origins, and the settings that were added since.
+//! The previous release rejects unknown keys, so whatever it does not know is written as comments:
+//! the origins, and the settings that were added since.
 
 use super::layer::{Layer, Origin, Setting, excerpt, is_known};
 use super::{Error, file, released};

@@ -290,8 +290,8 @@ impl Sources {
 }
 
 impl NodeConfig {
-    /// Puts the settings of a node together, and logs warnings about them. `environment` is all of
-    /// the process's variables; those without the prefix `PURLIN_` are left alone.
+    /// Loads the settings of a node, and logs warnings about them. `environment` is all of the
+    /// process's variables. Those of Purlin and of Kafka's images are read, and `HOME`.
     ///
     /// # Errors
     /// The first key or value that does not fit, and files that cannot be read.
@@ -635,7 +635,7 @@ fn seeds(text: &str) -> Option<Vec<HostPort>> {
 }
 
 impl BrokerConfig {
-    /// The settings that differ from their defaults, as one line for the log at start.
+    /// The settings that were given, as one line for the log at start.
     #[must_use]
     pub fn summary(&self) -> String {
         self.given().iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(" ")

@@ -1,6 +1,6 @@
 //! The types of settings, their valid values, and when they can change.
 
-/// A broker config that stands behind a topic config.
+/// A broker config that gives a topic or group config its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Synonym {
     /// The broker config.
@@ -60,9 +60,9 @@ pub enum Valid {
     BetweenFractions(f64, f64),
     /// One of these texts.
     OneOf(&'static [&'static str]),
-    /// A list of at least one of these texts.
+    /// A list, which may be empty, of these texts.
     ListOf(&'static [&'static str]),
-    /// -1 or a range: the levels of a codec that has a special default.
+    /// The first number, which is a special value such as -1, or the range between the other two.
     DefaultOrBetween(i64, i64, i64),
     /// `*`, nothing, or a list of `partition:broker`.
     ThrottledReplicas,

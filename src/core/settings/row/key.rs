@@ -56,7 +56,7 @@ impl<S, T: Source<S>> Source<S> for Arc<T> {
     }
 }
 
-/// What one resource sets, ignoring all other layers on purpose.
+/// A source that has only the configs of one resource, and no other layers.
 pub struct Only<'a>(pub Option<&'a BTreeMap<String, String>>);
 
 impl<S> Source<S> for Only<'_> {

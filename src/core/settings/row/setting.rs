@@ -29,7 +29,8 @@ pub struct Setting {
     pub doc: Str,
     pub listed: Listed,
     pub owner: Owner,
-    /// What the metadata version must support to store it, if the previous release lacks it.
+    /// The feature that the metadata version must have before the setting can be stored, if the
+    /// previous release lacks the setting.
     pub since: Option<Feature>,
     /// For a setting that decides what is deleted, which value applies while the nodes disagree.
     pub safer: Option<Safer>,
@@ -50,11 +51,11 @@ pub struct Setting {
     pub effective_min: Option<(i64, Str)>,
     /// Other names of its values, each with the usual one.
     aliases: &'static [(Str, Str)],
-    /// Whether its values, which are in lower case, may be written in any.
+    /// Whether its values may be written in any case. They are converted to lower case.
     takes_any_case: bool,
     pub(crate) is_reloadable: bool,
     pub(crate) is_pinned: bool,
-    /// The synonyms of a config that inherits from it.
+    /// The row as its own synonym, so that `inherit` can borrow a static slice of it.
     as_synonyms: [Synonym; 1],
 }
 
@@ -64,13 +65,13 @@ pub enum Unset {
     Default,
     /// This value applies, while the definition shows Kafka's default.
     Lower(usize),
-    /// The minimum of in-sync replicas that fits their number.
+    /// The value follows from the replica count: 2 for three or more replicas, and otherwise 1.
     InsyncMin,
-    /// One per broker, up to 3.
+    /// One replica for each broker, up to 3.
     Replicas,
     /// The partitions of an internal topic, which are fewer on a single node.
     Shards,
-    /// 0 on a single node.
+    /// The value is 0 on a single node, and otherwise the default.
     ZeroAlone,
 }
 
@@ -94,13 +95,14 @@ pub enum Owner {
     /// It follows from the node's flags or its binary.
     Derived,
     Cluster,
-    /// Elections and acknowledgements both depend on it, so one node has no say (KIP-966).
+    /// Only a topic or the whole cluster sets it, because elections and acknowledgements must agree
+    /// on it (KIP-966).
     TopicOrCluster,
     /// Only this command sets it.
     Command(&'static str),
 }
 
-/// The value that applies on every node while the nodes' own differ.
+/// How to choose the value that applies on every node while the nodes' own values differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Safer {
     /// The largest count. Anything but a count means no limit, and is written as `unlimited`.
@@ -251,7 +253,7 @@ impl Setting {
         spelled.collect::<Vec<_>>().join(",")
     }
 
-    /// The default, apart from the cluster's size.
+    /// The default, without any adjustment for the cluster's size.
     pub fn fixed_default(&self) -> Option<Cow<'static, str>> {
         match self.unset {
             Unset::Lower(value) => Some(value.to_string().into()),

@@ -1,4 +1,5 @@
-//! Kafka's listeners and voters as a node's addresses. The rpc port takes the place of the controller's listener.
+//! Translates Kafka's listeners and voters into a node's addresses. The rpc port replaces the
+//! controller listener.
 
 use crate::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::config::layer::{Layer, Problems, Setting};
@@ -103,7 +104,8 @@ pub(in crate::config) fn several_voters(layer: &Layer) -> Option<Setting> {
     (items(&list.value).count() > 1).then(|| list.clone())
 }
 
-/// Brokers that would have met in ZooKeeper must not each create a cluster.
+/// Refuses `zookeeper.connect` if the broker seems to have peers, because each of them would create
+/// a cluster of its own.
 fn check_zookeeper(layer: &Layer, provisions: &Provisions, problems: &mut Problems) {
     let Some(zookeeper) = layer.get("zookeeper.connect") else { return };
     let mut factors =
@@ -154,7 +156,8 @@ impl Quorum {
         Some(Self { voters, source })
     }
 
-    /// `controller` is the address of the controller's listener, and `hosts` are this node's names.
+    /// Returns the node's rpc addresses and seeds. `controller` is the address of the controller
+    /// listener, and `hosts` are this node's names.
     fn settings(
         mut self,
         controller: Option<HostPort>,

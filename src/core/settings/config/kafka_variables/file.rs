@@ -50,8 +50,9 @@ impl KafkaFiles {
         dirs
     }
 
-    /// The file that a node reads if no setting names one. `config` is its own config file.
-    /// Only a new node takes one, because a leftover retention would delete another's records.
+    /// The file that a node reads if no setting names one. `config` is its own config file. Only a
+    /// new node takes one, because a leftover retention setting would delete an existing node's
+    /// records.
     pub(in crate::config) fn choose(
         &self,
         is_new: bool,

@@ -171,7 +171,8 @@ fn topic(entry: &str) -> Option<WantedTopic> {
     is_valid.then_some(WantedTopic { name, partitions, replicas, cleanup_policy })
 }
 
-/// Kafka ignores what it does not know. Here that is an error where it could lose or expose data.
+/// Removes unknown keys. Kafka ignores them, but here one is an error if ignoring it could lose or
+/// expose data.
 fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     let mut ignored = Vec::new();
     layer.retain(|key, setting| {

@@ -1,4 +1,5 @@
-//! Kafka's security settings that Purlin lacks. Ignoring one would leave a node open that its user takes for closed.
+//! Refuses Kafka's security settings that Purlin lacks. Ignoring one would leave a node open that
+//! its user believes to be secured.
 
 use crate::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
 use crate::config::Error;
