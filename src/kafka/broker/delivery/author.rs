@@ -152,7 +152,9 @@ mod tests {
             session.map(|session| session.principal.name().to_owned())
         };
         assert_eq!(name(Some(UNNAMED), 11), None);
-        for anybody in [name(None, 11), name(None, 12), name(Some(UNNAMED), 12)] {
+        for anybody in
+            [name(None, 11), name(None, 12), name(Some(UNNAMED), 12), name(Some("unreadable"), 12)]
+        {
             assert_eq!(anybody.as_deref(), Some("ANONYMOUS"));
         }
         assert_eq!(name(Some("10.0.0.1 admin"), 12).as_deref(), Some("admin"));

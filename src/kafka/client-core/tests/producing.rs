@@ -389,3 +389,20 @@ async fn the_oldest_batch_goes_first_whatever_its_partition() {
     let stored = stored.lock().expect("fine");
     assert_eq!(stored.values.iter().map(|value| value.trim()).collect::<Vec<_>>(), in_order(6));
 }
+
+#[tokio::test]
+async fn records_linger_again_after_a_cancelled_flush() {
+    let (fake, stored) = refusing(USUAL, &[]);
+    let options = ProducerOptions { linger_ms: 60_000, ..ProducerOptions::default() };
+    let producer = Producer::start(cluster(&fake).await, options).await.expect("starts");
+    let record = |value: &str| ProducerRecord::new(Arc::<str>::from("t"), value.to_owned());
+    producer.send(record("0")).await.expect("taken");
+    assert!(futures::FutureExt::now_or_never(producer.flush()).is_none());
+    producer.flush().await;
+
+    producer.send(record("1")).await.expect("taken");
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    assert_eq!(stored.lock().expect("fine").values, in_order(1));
+    producer.flush().await;
+    assert_eq!(stored.lock().expect("fine").values, in_order(2));
+}

@@ -236,6 +236,17 @@ impl Classic {
         }
     }
 
+    /// Leaves with a version that has one member id instead of a list, as librdkafka does.
+    pub(super) fn leave_alone(&self, script: &mut Script) -> ErrorCode {
+        let member_id = self.id.clone();
+        let request = LeaveGroupRequest { group_id: "g".into(), member_id, ..Default::default() };
+        let ticket = self.send(script, 1, Request::LeaveGroup(request));
+        match script.response(ticket) {
+            Some(Response::LeaveGroup(response)) => response.error_code,
+            other => panic!("{other:?}"),
+        }
+    }
+
     pub(super) fn leave(&mut self, script: &mut Script) {
         let member_id = self.id.clone();
         let request = LeaveGroupRequest {

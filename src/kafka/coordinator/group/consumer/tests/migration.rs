@@ -135,6 +135,18 @@ fn empty_groups_change_their_type_at_once() {
     script.fail_over();
 }
 
+#[test]
+fn a_classic_member_leaves_a_consumer_group_with_an_old_request() {
+    let mut script = Script::default();
+    script.create_topic("t", 4);
+    let (leaver, _) = classic_pair(&mut script);
+    script.beat(join("n", &["t"]));
+    assert_eq!(script.describe().members.len(), 3);
+    assert_eq!(leaver.leave_alone(&mut script), ErrorCode::None);
+    assert_eq!(script.describe().members.len(), 2);
+    assert_eq!(leaver.leave_alone(&mut script), ErrorCode::UnknownMemberId);
+}
+
 /// A classic member that is told to rejoin and does not is put out, though it sends heartbeats.
 #[test]
 fn classic_members_have_to_join_in_time() {
