@@ -274,11 +274,7 @@ impl ConsumerGroups<'_> {
     ) -> Response {
         let name = request.group_id.detach();
         let many = caller.version >= MANY_LEAVE_FROM;
-        let leaving = if many {
-            request.members
-        } else {
-            vec![LeavingMember { member_id: request.member_id, ..Default::default() }]
-        };
+        let leaving = request.members;
         let mut members = Vec::with_capacity(leaving.len());
         let mut left = BTreeSet::new();
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
