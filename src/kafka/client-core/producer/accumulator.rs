@@ -34,7 +34,8 @@ pub(super) struct Accumulator {
     /// Wakes the callers of `flush`.
     done: Notify,
     memory: Arc<Semaphore>,
-    starving: AtomicUsize,
+    /// The number of live [`Hurry`] guards.
+    hurrying: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +44,6 @@ pub(super) struct State {
     /// The batches that are neither acknowledged nor failed: each number, with its count of parts.
     unresolved: BTreeMap<u64, usize>,
     batch_next: u64,
-    flushing: usize,
     pub(super) closed: bool,
     pub(super) totals: Totals,
     /// The producer id for partitions that have none yet.
@@ -88,12 +88,13 @@ pub(super) struct PartitionQueue {
     pub(super) paused_until: Option<Instant>,
 }
 
-/// While it lives, batches are sent without lingering, because somebody waits for memory.
-pub(super) struct Starving<'a>(&'a Accumulator);
+/// While it lives, batches are sent without lingering, because a caller waits for memory or
+/// for a flush.
+pub(super) struct Hurry<'a>(&'a Accumulator);
 
-impl Drop for Starving<'_> {
+impl Drop for Hurry<'_> {
     fn drop(&mut self) {
-        self.0.starving.fetch_sub(1, Ordering::Relaxed);
+        self.0.hurrying.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -110,7 +111,7 @@ impl Accumulator {
             work: Notify::new(),
             done: Notify::new(),
             memory,
-            starving: AtomicUsize::new(0),
+            hurrying: AtomicUsize::new(0),
         }
     }
 
@@ -136,10 +137,10 @@ impl Accumulator {
         }
     }
 
-    pub(super) fn starve(&self) -> Starving<'_> {
-        self.starving.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn hurry(&self) -> Hurry<'_> {
+        self.hurrying.fetch_add(1, Ordering::Relaxed);
         self.work.notify_one();
-        Starving(self)
+        Hurry(self)
     }
 
     pub(super) fn append(&self, record: ProducerRecord, memory: usize) -> Result<Delivery, Error> {
@@ -185,24 +186,16 @@ impl Accumulator {
 
     /// Whether batches are sent without waiting for `linger_ms`.
     pub(super) fn hurries(&self, state: &State) -> bool {
-        state.flushing > 0 || state.closed || self.starving.load(Ordering::Relaxed) > 0
+        state.closed || self.hurrying.load(Ordering::Relaxed) > 0
     }
 
     pub(super) async fn flush(&self) {
-        let last = {
-            let mut state = self.lock();
-            state.flushing += 1;
-            state.batch_next
-        };
-        self.work.notify_one();
+        let last = self.lock().batch_next;
+        let _hurry = self.hurry();
         loop {
             let woken = self.done.notified();
-            {
-                let mut state = self.lock();
-                if state.unresolved.keys().next().is_none_or(|oldest| *oldest >= last) {
-                    state.flushing -= 1;
-                    return;
-                }
+            if self.lock().unresolved.keys().next().is_none_or(|oldest| *oldest >= last) {
+                return;
             }
             woken.await;
         }

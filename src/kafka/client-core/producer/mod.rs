@@ -219,7 +219,7 @@ impl Producer {
         let permit = match self.memory.try_acquire_many(permits) {
             Ok(permit) => permit,
             Err(_) => {
-                let _starving = self.accumulator.starve();
+                let _hurry = self.accumulator.hurry();
                 self.memory.acquire_many(permits).await.map_err(|_| Error::Closed)?
             }
         };
