@@ -40,7 +40,9 @@ impl Author {
         match text.filter(|_| !lacks_author(text, version)) {
             None => Self::anybody(),
             Some(UNNAMED) => Self(None),
-            Some(text) => Self::decode(text),
+            Some(text) => {
+                Self::decode(text).map_or_else(Self::anybody, |session| Self(Some(session)))
+            }
         }
     }
 
@@ -62,19 +64,19 @@ impl Author {
         serde_json::json!([address, principal.name(), groups]).to_string()
     }
 
-    fn decode(text: &str) -> Self {
+    fn decode(text: &str) -> Option<Session> {
         let plain = || {
             let (address, user) = text.split_once(' ')?;
             Some((address.parse().ok()?, user.to_owned(), TokenGroups::default()))
         };
         let parts: Option<(IpAddr, String, TokenGroups)> =
             plain().or_else(|| serde_json::from_str(text).ok());
-        Self(parts.map(|(address, user, groups)| Session {
+        parts.map(|(address, user, groups)| Session {
             principal: Principal::user(&user),
             address,
             listener: "".into(),
             groups,
-        }))
+        })
     }
 
     /// Names the first right that letters from `sources` need, and the user lacks.
@@ -166,8 +168,8 @@ mod tests {
         let session = Session { groups: TokenGroups::new(["c d"], false), ..plain.clone() };
         let author = Author(Some(session.clone()));
         assert_eq!(Author::of(&plain).encode(), "10.0.0.1 a b");
-        assert_eq!(Author::decode("10.0.0.1 a b").0, Some(plain));
-        assert_eq!(Author::decode(&author.encode()).0, Some(session));
-        assert_eq!(Author::decode("").0, None);
+        assert_eq!(Author::decode("10.0.0.1 a b"), Some(plain));
+        assert_eq!(Author::decode(&author.encode()), Some(session));
+        assert_eq!(Author::decode(""), None);
     }
 }
