@@ -177,10 +177,13 @@ pub(super) fn files(
             scope.spawn(work);
         }
         let mut count = 0;
-        input::check_all(inputs, shape, acceptance, &mut |chunk| {
+        let read = input::check_all(inputs, shape, acceptance, &mut |chunk| {
             count += 1;
             first_failure().is_none() && sender.send((count, chunk)).is_ok()
-        })
+        });
+        // The scope waits for the workers, which end only once the channel is closed.
+        drop(sender);
+        read
     });
     // The reader stops at its own error, so any that a worker found comes before it.
     let found = first_failure().take();
