@@ -44,11 +44,9 @@ impl TopicName {
         if text == "." || text == ".." {
             return Err(NameError::Dots);
         }
-        if text.len() > Self::LENGTH_MAX {
-            return Err(NameError::TooLong(text.chars().count()));
-        }
         match text.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_' | '-')) {
             Some(bad) => Err(NameError::BadCharacter(bad)),
+            None if text.len() > Self::LENGTH_MAX => Err(NameError::TooLong(text.len())),
             None => Ok(Self(Arc::from(text))),
         }
     }
@@ -144,6 +142,7 @@ mod tests {
         assert_eq!(TopicName::new(".."), Err(NameError::Dots));
         assert_eq!(TopicName::new("a b"), Err(NameError::BadCharacter(' ')));
         assert_eq!(TopicName::new("ünder"), Err(NameError::BadCharacter('ü')));
+        assert_eq!(TopicName::new(&"é".repeat(200)), Err(NameError::BadCharacter('é')));
         assert_eq!(TopicName::new(&"x".repeat(250)), Err(NameError::TooLong(250)));
     }
 
