@@ -3,7 +3,6 @@
 use purlin_base::limits::REQUEST_BYTES_MAX;
 use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;
-pub(crate) mod access;
 pub mod delivery;
 pub(crate) mod login;
 pub(crate) mod quorum;

@@ -105,7 +105,7 @@ impl Queue {
         };
         let target =
             delivery.target(&config, self.partition.topic_partition().topic.as_str()).await?;
-        let route = self.lock().state.route(target.id);
+        let route = self.lock().state.mark.route(target.id);
         match route {
             Route::Wait => {
                 self.work.notify_one();
@@ -139,7 +139,7 @@ impl Queue {
     }
 
     fn set_mark(&self, mark: Option<Mark>) {
-        self.lock().state.set_mark(mark);
+        self.lock().state.mark.set(mark);
         self.work.notify_one();
     }
 
@@ -223,7 +223,7 @@ impl Delivery {
         if !accepts_dead_letters(image.state(), &topic.name) {
             return Err(Failure::Refused(format!("{name} needs {DEAD_LETTER_TOPIC_FLAG}=true")));
         }
-        if let Some(cause) = image.state().mirror_refusal(topic.name.as_str()) {
+        if let Some(cause) = image.state().read_only_reason(topic.name.as_str()) {
             return Err(Failure::Refused(cause));
         }
         if image.running_restore(&topic.name).is_some() {

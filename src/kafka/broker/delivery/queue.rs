@@ -135,10 +135,11 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Polic
     }
 }
 
-/// Whether a mirror or a restore writes the topic. This cluster must not give up its jobs yet.
+/// Whether the topic is read-only, as during a copy. This cluster must not give up its jobs yet.
 pub(super) fn is_being_copied(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
-    image.state().mirror_refusal(topic.as_str()).is_some() || image.running_restore(topic).is_some()
+    image.state().read_only_reason(topic.as_str()).is_some()
+        || image.running_restore(topic).is_some()
 }
 
 /// The offset below which the log is the one that the leader of `epoch` had.

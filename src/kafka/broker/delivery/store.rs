@@ -55,7 +55,7 @@ impl Queue {
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
                     if had_space == Ok(false) {
-                        self.lock().state.postpone_index();
+                        self.lock().state.index.postpone();
                         *delivery.index_full_at_ms.lock() = Some(self.clock.monotonic_ms());
                     }
                     had_space.map(drop)

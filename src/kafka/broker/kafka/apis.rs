@@ -11,9 +11,10 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::audit::{self, Audited};
+use super::broker::Broker;
+use super::call::Call;
 use super::commands::{self, Command};
-use super::connection::Outcome;
-use super::dispatch::{Broker, Call};
+use super::outcome::Outcome;
 use super::rules::{
     self, AuthDecision, Rule, cluster, configs, groups, member, offsets, on_cluster, share,
     streams, topics, transactions,
@@ -37,11 +38,11 @@ macro_rules! commands {
 
 /// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs. A reply is
 /// charged for its memory as a part of its carrier's response.
-pub(super) static COMMANDS: &[Command] = commands! {
+static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::VERIFY_TAG, Administrator, Alone => commands::verify;
     DescribeCluster, tags::STOP_TAG, Observer, Alone => commands::stop_check;
     DescribeCluster, tags::REGISTRY_TAG, InHandler, Alone => commands::registry;
-    DescribeCluster, tags::MIRROR_TAG, InHandler, Alone => commands::mirror;
+    DescribeCluster, tags::MIRROR_TAG, InHandler, Alone => commands::extension;
     DescribeCluster, tags::RESTORE_POINT_TAG, Administrator, Alone => commands::restore_point;
     DescribeCluster, tags::REPORT_TAG, Observer, Added => commands::report;
     UpdateFeatures, tags::CONTROL_TAG, Administrator, Alone => super::trust::serve;
@@ -221,7 +222,7 @@ pub(super) fn route<'a>(
     }
     macro_rules! handle {
         ($module:ident, $request:ident $(, audited)?, carrier) => {
-            commands::serve(broker, call, $request, |request| {
+            commands::serve(COMMANDS, broker, call, $request, |request| {
                 handlers::$module::handle(broker, call, request)
             })
         };

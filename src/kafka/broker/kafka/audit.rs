@@ -3,7 +3,7 @@
 //! Config values are left out, because they may be secrets. A request that only validates is not
 //! logged.
 
-use super::dispatch::Call;
+use super::call::Call;
 use super::handlers::resources;
 use purlin_admin_api::quorum::{ControllerMove, VoteMove};
 use purlin_admin_api::tags::{CONTROLLER_TAG, REBALANCE_TAG, RESOLUTION_TAG, VOTE_TAG};

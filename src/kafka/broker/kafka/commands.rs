@@ -1,7 +1,8 @@
 //! Purlin's own commands. Each travels as JSON in a tagged field of a Kafka request, its *carrier*,
 //! and its reply in the same field of the response. Kafka and older releases ignore the field.
 
-use super::dispatch::{Broker, Call};
+use super::broker::Broker;
+use super::call::Call;
 use super::errors;
 use super::tiered_storage::TierError;
 use futures::future::BoxFuture;
@@ -93,6 +94,7 @@ carriers! {
 
 /// Authorises and serves the command in `request`. Without one, it goes to the carrier's `handler`.
 pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::Response>>(
+    table: &[Command],
     broker: &Broker,
     call: &Call,
     request: R,
@@ -100,7 +102,7 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
 ) -> R::Response {
     const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let (fields, is_dry_run) = request.contents();
-    let mut rows = super::apis::COMMANDS.iter().filter(|command| command.carrier == R::KEY);
+    let mut rows = table.iter().filter(|command| command.carrier == R::KEY);
     let Some((command, json)) = rows.find_map(|command| Some((command, fields.get(command.tag)?)))
     else {
         return handler(request).await;
@@ -156,9 +158,9 @@ pub(super) async fn registry(Input { broker, call, json, .. }: Input<'_>) -> Out
     reply(&registry.call(&call.session, request).await)
 }
 
-pub(super) async fn mirror(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
+pub(super) async fn extension(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
     let Some(node) = &broker.hooks.reporter else { return Ok(None) };
-    Ok(Some(node.mirror(call.session.clone(), json).await))
+    Ok(Some(node.extension_command(call.session.clone(), json).await))
 }
 
 pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome {

@@ -20,7 +20,8 @@
 
 use super::Pools;
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
-use super::output::{Deferred, Output, WRITE_SLICES_MAX};
+use super::outcome::{Outcome, ResponseFrame};
+use super::output::{Output, WRITE_SLICES_MAX};
 use super::responses::Watch;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
 use std::future::poll_fn;
@@ -42,49 +43,16 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::budget::{Budget, Lease};
+use purlin_base::env::budget::{Budget, Lease};
 
 use crate::limits;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_security::tls::Stream;
-use purlin_storage::Part;
 
 /// The most requests of one connection that may queue for the writer.
 const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 128;
 /// Bytes of responses that may wait on one connection before no further request of it is read.
 const CONNECTION_RESPONSE_BYTES_QUEUED_MAX: usize = 1024 * 1024;
-
-/// The bytes of one response, with its length prefix.
-#[derive(Debug, Default)]
-pub(super) struct ResponseFrame {
-    /// The encoded pieces, in order. Record bytes are shared, not copied.
-    pub(super) chunks: Vec<Bytes>,
-    /// The records that go between the chunks.
-    pub(super) deferred: Vec<Deferred>,
-    /// The memory reserved for a large response, which is held until the response is written.
-    pub(super) lease: Option<Lease>,
-    /// Whether the connection closes after this response.
-    pub(super) is_last: bool,
-}
-
-impl ResponseFrame {
-    pub(super) fn bytes(&self) -> usize {
-        let deferred = self.deferred.iter().flat_map(|deferred| &deferred.parts).map(Part::bytes);
-        self.chunks.iter().map(Bytes::len).chain(deferred).sum()
-    }
-}
-
-/// What became of one request.
-pub(super) enum Outcome {
-    /// The response is ready.
-    ResponseFrame(ResponseFrame),
-    /// The response comes later; the next request may be handled now.
-    Later(BoxFuture<'static, ResponseFrame>),
-    /// The request has no response (`acks=0`).
-    Nothing,
-    /// The connection must close, after the responses to earlier requests.
-    Close(String),
-}
 
 /// What a connection may read next.
 pub(super) enum Next {

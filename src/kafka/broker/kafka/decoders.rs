@@ -14,10 +14,15 @@ const CORES_MAX: usize = 16;
 
 /// The most threads that this work and the building of large responses occupy.
 pub fn decoder_threads() -> usize {
-    2 * cores() + 2 + super::cost::builder_threads()
+    2 * cores() + 2 + builder_threads()
 }
 
-pub(super) fn cores() -> usize {
+/// The most threads that build large responses.
+pub(super) fn builder_threads() -> usize {
+    (cores() / 2).max(2)
+}
+
+fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(CORES_MAX)
 }
 

@@ -14,168 +14,25 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::access::{Access, Restrictions};
-use super::budget::Lease;
-use super::connection::{Outcome, ResponseFrame, Service};
-use super::context::Context;
-use super::fetch_session::SessionCache;
+use super::broker::Broker;
+use super::call::Call;
+use super::connection::Service;
+use super::handlers::produce::targets::Targets;
 use super::metrics::Metrics;
-use super::output::Deferred;
-use super::producer_ids::ProducerIds;
+use super::outcome::Outcome;
 use super::read_only::{self, Referrals};
 use super::tap::TappedConnection;
-use super::throttle::{self, Mute, Quotas};
+use super::throttle::{Mute, Quotas};
 use super::{apis, handlers};
 use crate::delivery;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::spawn::Handover;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
 use purlin_base::protocol::messages::served;
-use purlin_base::protocol::{
-    ApiKey, DecodeError, ErrorCode, Message as _, Reader, Request, RequestHeader, ResponseHeader,
-    Str, Writer,
-};
+use purlin_base::protocol::{ApiKey, DecodeError, Reader, RequestHeader, Str};
 use purlin_replication::partition::late;
-use purlin_security::access::{Meters, Policy, Principal, Session, TokenGroups};
-use purlin_storage::{Cursors, Part};
-
-/// What all connections share.
-#[derive(Debug)]
-pub(super) struct Broker {
-    /// The node's metadata, partitions, coordinators and settings.
-    pub(super) context: Context,
-    pub(super) hooks: super::Hooks,
-    /// The incremental fetch sessions (KIP-227).
-    pub(super) sessions: SessionCache,
-
-    /// Ids for idempotent producers.
-    pub(super) producer_ids: ProducerIds,
-    /// Topics that are being created because a Metadata request named them.
-    pub(super) auto_creations: handlers::AutoCreations,
-    pub(super) policy: Arc<Policy>,
-    pub(super) appends: Handover,
-    meters: Arc<Meters>,
-}
-
-impl Broker {
-    /// Creates the state that all connections share.
-    pub(super) fn new(context: Context, hooks: super::Hooks) -> Self {
-        Self {
-            policy: Arc::new(context.config.access_policy()),
-            context,
-            hooks,
-            sessions: SessionCache::default(),
-
-            producer_ids: ProducerIds::default(),
-            appends: Handover::default(),
-            auto_creations: handlers::AutoCreations::default(),
-            meters: Arc::default(),
-        }
-    }
-
-    /// Waits for the address's connection quota. False if the new connection must be closed.
-    pub(super) async fn admit_connection(&self, peer: IpAddr) -> bool {
-        let rules = Arc::clone(self.context.metadata.image().state().access());
-        let Some(delay) = throttle::connection_delay(&rules, &self.meters, peer) else {
-            purlin_base::debug!(%peer, "closing a connection beyond connection_creation_rate");
-            return false;
-        };
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        true
-    }
-}
-
-/// One request, apart from its body.
-#[derive(Debug, Clone)]
-pub(super) struct Call {
-    /// The API version of the request, which the response must use too.
-    pub(super) version: i16,
-    /// The response echoes this, so that the client can match it to the request.
-    pub(super) correlation_id: i32,
-    /// What the client calls itself.
-    pub(super) client_id: Option<Str>,
-    /// Where the client connects from, as Kafka prints it: `/10.0.0.1`.
-    pub(super) client_host: Str,
-    /// Size of the whole request.
-    pub(super) frame_bytes: usize,
-    /// The connection's state in read-only mode.
-    pub(super) referrals: Arc<Referrals>,
-    /// Ends the connection's share sessions when it closes.
-    pub(super) shares: Arc<delivery::Connection>,
-    pub(super) targets: Arc<handlers::produce::Targets>,
-    /// The positions at which this connection's reads of older records continue. Only a fetch has
-    /// them, and not under a tap, because records that a tap inspects cannot be sent in parts.
-    pub(super) cursors: Option<Arc<Cursors>>,
-    /// Distinguishes a transactional producer's late requests from its new ones.
-    pub(super) connection: Arc<late::Connection>,
-    /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
-    /// error to the application.
-    pub(super) can_repeat: bool,
-    /// The principal, address and listener.
-    pub(super) session: Arc<Session>,
-    pub(super) access: Access,
-    pub(super) quotas: Quotas,
-    pub(super) received_at: Instant,
-}
-
-impl Call {
-    /// The name to which shared resources are accounted: the principal, or `otherwise` for an
-    /// anonymous client.
-    pub(super) fn owner<'a>(&'a self, otherwise: &'a str) -> &'a str {
-        if self.session.principal.is_anonymous() {
-            otherwise
-        } else {
-            self.session.principal.as_str()
-        }
-    }
-
-    /// The connection of a transactional request. A client that cannot prove that it is alive by
-    /// repeating the request counts as alive, unless it has used a newer connection.
-    pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
-        if !self.can_repeat {
-            self.connection.confirm();
-        }
-        &self.connection
-    }
-
-    /// Encodes the response to this call, and records its metrics.
-    pub(super) fn response<R: Request>(&self, response: &R::Response) -> ResponseFrame {
-        self.response_with_lease::<R>(response, None)
-    }
-
-    /// As [`Self::response`], with the lease that reserves the memory of its records.
-    pub(super) fn response_with_lease<R: Request>(
-        &self,
-        response: &R::Response,
-        lease: Option<Lease>,
-    ) -> ResponseFrame {
-        self.response_in_parts::<R>(response, lease, Vec::new())
-    }
-
-    /// As [`Self::response_with_lease`]. `rests` has what follows each of the response's fields of
-    /// records, in their order, or is empty.
-    pub(super) fn response_in_parts<R: Request>(
-        &self,
-        response: &R::Response,
-        lease: Option<Lease>,
-        rests: Vec<Vec<Part>>,
-    ) -> ResponseFrame {
-        let mut writer = Writer::framed();
-        if !rests.is_empty() {
-            writer.defer(rests.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
-        }
-        ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
-        response.encode(&mut writer, self.version);
-        writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
-        metrics::request(R::KEY, self.received_at.elapsed());
-        let deferred = Deferred::at(writer.deferred_positions(), rests);
-        // Java 4.4 would keep a refused connection to its coordinator, and wait on it for ever.
-        let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
-        ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last }
-    }
-}
+use purlin_security::access::{Principal, Session, TokenGroups};
+use purlin_storage::Cursors;
 
 /// A connection's latest login.
 #[derive(Debug)]
@@ -191,7 +48,7 @@ pub(super) struct Requests {
     client_host: Str,
     referrals: Arc<Referrals>,
     shares: Arc<delivery::Connection>,
-    targets: Arc<handlers::produce::Targets>,
+    targets: Arc<Targets>,
     cursors: OnceLock<Arc<Cursors>>,
     connection: Arc<late::Connection>,
     is_flexible: AtomicBool,

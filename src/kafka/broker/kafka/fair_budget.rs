@@ -2,7 +2,7 @@
 //!
 //! Each size class has one waiter in the budget's queue, and within a class the owners take turns.
 
-use super::budget::{Budget, Lease};
+use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::turns::Turns;
 use std::sync::Arc;
 

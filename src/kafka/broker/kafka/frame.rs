@@ -19,12 +19,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch_size::BatchSizes;
-use super::budget::{Budget, Lease};
 use super::intake::{Arrival, Intake};
 use super::{apis, skim};
 use crate::limits;
 use crate::limits::quorum::FRAME_STEP_BYTES;
 use purlin_base::env::alarm::Alarm;
+use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::protocol::ApiKey;
 use purlin_base::types::mutant::Mutant;
 

@@ -43,8 +43,12 @@ pub trait Reporter: fmt::Debug + Send + Sync {
     /// The age of the next record after each of these offsets, in milliseconds, where that is
     /// known.
     fn ages_ms(self: Arc<Self>, offsets: Vec<CommittedAt>) -> BoxFuture<'static, Vec<Option<i64>>>;
-    /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
-    fn mirror(&self, session: Arc<Session>, request: &[u8]) -> BoxFuture<'static, Vec<u8>>;
+    /// Authorises and serves a command of an extension. Both it and the reply are JSON.
+    fn extension_command(
+        &self,
+        session: Arc<Session>,
+        request: &[u8],
+    ) -> BoxFuture<'static, Vec<u8>>;
 }
 
 /// Open client connections, which any thread can close even while their tasks are blocked.

@@ -5,9 +5,9 @@
 //! Invariants: incomplete requests never take the whole request budget, so small requests do not
 //! wait for them. They cannot deadlock on each other, because one may always exceed their share.
 
-use super::budget::{Budget, Lease};
 use super::fair_budget::FairBudget;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
+use purlin_base::env::budget::{Budget, Lease};
 
 use std::time::Duration;
 

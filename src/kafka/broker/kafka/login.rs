@@ -3,9 +3,10 @@
 //! Until a connection has a principal, its time and its frames are small, and it is charged to no
 //! budget that authenticated clients need.
 
+use super::broker::Broker;
 use super::connection::{self, ConnectionOptions};
 use super::deletions::UserDeletions;
-use super::dispatch::{Broker, Requests};
+use super::dispatch::Requests;
 use super::sasl::Gate;
 use crate::limits::login::{LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX};
 use purlin_base::env::repoll::repolled;

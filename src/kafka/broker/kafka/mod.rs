@@ -1,10 +1,14 @@
 //! The client port: Kafka's protocol over TCP or TLS.
 //!
-//! `listener` accepts, `login` and `sasl` authenticate,
-//! `frame` and `connection` carry requests in and responses out in
-//! order, `dispatch` checks versions and finds the handler, `handlers` hold one file per API,
-//! `cost` bounds the memory and CPU of their responses, and `errors` turns the errors of other
-//! modules into Kafka's codes.
+//! From the top down:
+//!
+//! - `listener` accepts, and `login` and `sasl` authenticate. `frame` and `connection` carry
+//!   requests in and responses out, in order.
+//! - `dispatch` checks versions, and finds the request's row in `apis`. `rules` authorises the
+//!   request, and `cost` bounds the memory and CPU of its response.
+//! - `handlers` holds one file per API.
+//! - Each handler gets the `broker`, which all connections share, and the `call`, which describes
+//!   one request. `errors` turns the errors of other crates into Kafka's codes.
 //!
 //! Invariants: whatever a peer sends, it costs bounded memory and at worst its own connection;
 //! responses leave in the order of their requests; an error code that Kafka would not give for an
@@ -17,18 +21,23 @@ mod access;
 mod apis;
 mod audit;
 mod batch_size;
+mod broker;
+mod builders;
+mod call;
 mod commands;
 mod connection;
 mod context;
 mod cost;
 mod decoders;
 mod delegated;
+mod delegated_server;
 mod deletions;
 mod dispatch;
 mod errors;
 mod fair_budget;
 mod fetch_session;
 mod fetch_watch;
+mod follower_offers;
 mod frame;
 mod handlers;
 mod hooks;
@@ -36,6 +45,7 @@ mod intake;
 mod listener;
 mod login;
 mod metrics;
+mod outcome;
 mod output;
 mod pools;
 mod producer_ids;
@@ -52,6 +62,7 @@ mod throttle;
 pub mod tiered_storage;
 mod trust;
 mod view;
+mod writability;
 
 pub use context::Context;
 pub use decoders::Decoder;
@@ -72,8 +83,8 @@ pub use read_only::ReadOnly;
 pub use registry::{Registry, Rejection};
 pub use tap::{Interest, Tap, TappedConnection};
 
+use broker::Broker;
 use futures::future::BoxFuture;
-use purlin_base::env::budget;
 use purlin_settings::broker::{CONNECTIONS_MAX_IDLE_MS, MAX_CONNECTION_CREATION_RATE};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,8 +143,8 @@ async fn serve_unboxed(
     if let Some(delivery) = &hooks.delivery {
         delivery.serve_until(shutdown.clone());
     }
-    let broker = Arc::new(dispatch::Broker::new(context, hooks));
-    let delegated = Delegated::serve(&broker, options.clone(), shutdown.clone());
+    let broker = Arc::new(Broker::new(context, hooks));
+    let delegated = delegated_server::serve(&broker, options.clone(), shutdown.clone());
     let port = Arc::new(login::Port::new(options, shutdown.clone()));
     let (sockets, listeners): (Vec<_>, Vec<_>) =
         listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();

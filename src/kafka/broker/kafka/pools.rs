@@ -1,12 +1,12 @@
 //! The memory that all clients of a node share.
 
 use super::batch_size::BatchSizes;
-use super::budget::Budget;
-use super::cost::{Builders, builder_threads};
-use super::decoders::Decoders;
+use super::builders::Builders;
+use super::decoders::{Decoders, builder_threads};
 use super::intake::Intake;
 use super::responses::Responses;
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
+use purlin_base::env::budget::Budget;
 use purlin_base::env::turns::Turns;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;

@@ -9,9 +9,10 @@
 //! - No response makes a client reset or truncate its position.
 //! - A stand-in leader is also listed as offline, which is how Purlin's client recognises one.
 
+use super::broker::Broker;
+use super::call::Call;
 use super::context::Context;
-use super::dispatch::{Broker, Call};
-use super::handlers::fetch::Offers;
+use super::follower_offers::Offers;
 use super::view::{NodeAddress, View};
 use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, SETTLE_MS_MAX};
 use purlin_base::env::sync::{Mutex, RwLock};

@@ -9,9 +9,9 @@
 //! batches, and a small (*modest*) one for another eighth of the pool. A response that had no
 //! estimate never waits.
 
-use super::budget::{Budget, Lease};
 use super::fair_budget::FairBudget;
 use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
+use purlin_base::env::budget::{Budget, Lease};
 
 /// A reader may count as slow if, at its current rate, the rest of the write needs more than this
 /// many steps of [`FRAME_STEP_MS_MAX`].

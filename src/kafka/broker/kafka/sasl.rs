@@ -4,11 +4,12 @@
 //! never changes its principal or mechanism (KIP-368). A failed login closes it, and so does the
 //! deletion of the user whose password it has used.
 
-use super::connection::{Next, Outcome, ResponseFrame, Service};
+use super::connection::{Next, Service};
 use super::context::Context;
 use super::dispatch::Requests;
 use super::login::{Listener, Port, Sasl};
 use super::metrics::Metrics;
+use super::outcome::{Outcome, ResponseFrame};
 use crate::limits::DRAIN_MS_MAX;
 use crate::limits::login::LOGIN_THROTTLE_MS_MAX;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 //!
 //! Other nodes have no tap.
 
-use super::connection::{Outcome, ResponseFrame};
+use super::outcome::{Outcome, ResponseFrame};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use purlin_base::env::shutdown::Shutdown;

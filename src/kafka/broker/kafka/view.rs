@@ -11,8 +11,8 @@
 //! A view does no I/O: it is a function of one metadata image.
 
 use super::Delegated;
+use super::call::Call;
 use super::context::Context;
-use super::dispatch::Call;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, TopicPartition};

@@ -762,14 +762,14 @@ impl World {
         if letters.is_empty() || leader.deposit.is_some() {
             return;
         }
-        let route = match leader.state.mark() {
+        let route = match leader.state.mark.get() {
             Some((mark, true)) if !seals && mark.topic != topic => Route::Leave(mark),
-            _ => leader.state.route(topic),
+            _ => leader.state.mark.route(topic),
         };
         let (mark, letters) = match route {
             Route::Choose => {
                 let mark = Mark { topic, partition: PartitionIndex(0), offset, is_sealed: false };
-                return leader.state.set_mark(Some(mark));
+                return leader.state.mark.set(Some(mark));
             }
             Route::Wait => return,
             Route::Send(mark) => (mark, letters),
@@ -855,7 +855,7 @@ impl World {
                 leader.state.archive(&finished);
                 leader.state.dead_lettered(&written, searched_to);
                 if has_left {
-                    leader.state.set_mark(None);
+                    leader.state.mark.set(None);
                 }
             }
         }

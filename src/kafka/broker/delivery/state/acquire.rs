@@ -3,12 +3,11 @@
 //! The queue asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
 //! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
 
-use super::runs::{AT_ONCE, Durability, Lock, Owner, Run, State, Turn};
+use super::runs::{Durability, Lock, Owner, Run, Runs, State, Turn};
 use super::waiting::Class;
-use super::{SharePartition, len, overlap};
+use super::{Policy, SharePartition, len};
 use crate::limits::delivery::{ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX};
 use purlin_base::types::Offset;
-use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
 /// How many more waiting records are made active than a fetch asks for.
@@ -102,6 +101,57 @@ impl Take {
         goes_back
     }
 
+    /// Chooses the records of one batch.
+    fn pick(
+        &mut self,
+        runs: &Runs,
+        policy: &Policy,
+        capacity: &mut Capacity,
+        offsets: Range<Offset>,
+        picks: &mut Vec<(Range<Offset>, ())>,
+    ) {
+        for (ready, run) in runs.ready(offsets, self.passes_repeats) {
+            if !self.admits(policy, run) {
+                self.records_left = 0;
+                return;
+            }
+            let is_exact = self.is_exact || self.suspect.is_some() || policy.scans();
+            let quota = if is_exact { self.records_left.min(capacity.locks) } else { i64::MAX };
+            let count = len(&ready).min(quota);
+            if count <= 0 {
+                return;
+            }
+            let picked = ready.start..ready.start.plus(count);
+            self.add(picked.clone(), run.deliveries.saturating_add(1));
+            capacity.locks -= count;
+            self.has_fresh |= !run.turn.is_repeat(run.deliveries);
+            picks.push((picked, ()));
+        }
+    }
+
+    /// Isolates a poison record. From half the delivery limit on, each delivery is half as large
+    /// as the one before and holds no other records, and the last attempt is alone.
+    fn admits(&mut self, policy: &Policy, run: &Run) -> bool {
+        let limit = policy.delivery_limit;
+        let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
+        let suspect = is_suspect.then_some(run.deliveries);
+        if !self.acquired.is_empty() {
+            return self.suspect == suspect;
+        }
+        if is_suspect {
+            let is_last = run.deliveries >= limit - 1;
+            if is_last && !self.is_first {
+                return false;
+            }
+            let before =
+                if run.delivered_among == 0 { run.len() } else { run.delivered_among.into() };
+            let allowed = if is_last { 1 } else { (before / 2).max(1) };
+            self.records_left = self.records_left.min(allowed);
+            (self.suspect, self.is_last_attempt) = (suspect, is_last);
+        }
+        true
+    }
+
     fn add(&mut self, offsets: Range<Offset>, deliveries: u16) {
         self.records_left -= len(&offsets);
         match self.acquired.last_mut() {
@@ -124,19 +174,26 @@ struct Capacity {
     window_max: i64,
 }
 
+impl Capacity {
+    /// Starts to track as much of a batch as the limits allow.
+    fn track(&mut self, runs: &mut Runs, take: &Take, batch: &Batch) {
+        let end = runs.end();
+        let unseen = batch.offsets.end.since(runs.end());
+        if unseen > 0 && self.window > 0 {
+            let allowed =
+                if take.is_exact { self.window.min(take.records_left) } else { self.window_max };
+            let added = unseen.min(allowed);
+            runs.extend_to(end.plus(added));
+            self.window -= added;
+            self.window_max -= added;
+        }
+    }
+}
+
 const END: Offset = Offset(i64::MAX);
 
 fn ready_classes(passes_repeats: bool) -> &'static [Class] {
     if passes_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
-}
-
-fn is_ready(run: &Run) -> bool {
-    matches!(run.turn, Turn::Free | Turn::Next)
-        && match run.state {
-            State::Available { at_ms } => at_ms == AT_ONCE && run.undo.is_none(),
-            State::Acquired(_) => Mutant::ShareLockIgnored.is_active(),
-            State::Delayed { .. } | State::Archiving(_) | State::Finished => false,
-        }
 }
 
 impl SharePartition {
@@ -193,21 +250,17 @@ impl SharePartition {
     /// Activates waiting records that are ready, if no active record is. Returns whether it did.
     pub(super) fn wake_if_idle(&mut self) -> bool {
         let is_idle =
-            self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(is_ready);
+            self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(Run::is_ready);
         if is_idle {
             self.wake(Offset::ZERO, 0, false);
         }
         is_idle
     }
 
-    fn ready_records(&self, from: Offset, passes_repeats: bool) -> i64 {
-        self.ready(from..END, passes_repeats).map(|(offsets, _)| len(&offsets)).sum()
-    }
-
     fn wake(&mut self, from: Offset, count: i64, passes_repeats: bool) {
         let classes = ready_classes(passes_repeats);
         if self.waiting.total(classes) > 0 {
-            let ready = self.ready_records(from, passes_repeats);
+            let ready = self.runs.ready_records(from, passes_repeats);
             self.runs.insert(self.waiting.take(classes, from, count + READY_RECORDS_SPARE - ready));
             self.tidy();
         }
@@ -222,7 +275,7 @@ impl SharePartition {
         } else {
             0
         };
-        self.ready_records(take.readable_from, take.passes_repeats) + waiting
+        self.runs.ready_records(take.readable_from, take.passes_repeats) + waiting
             < take.records_left.min(self.capacity(take).locks)
     }
 
@@ -238,7 +291,7 @@ impl SharePartition {
             active += run.len();
             let is_busy = run.lock().is_some();
             busy += if is_busy { run.len() } else { 0 };
-            if is_busy || (is_ready(run) && run.offsets.end > take.readable_from) {
+            if is_busy || (run.is_ready() && run.offsets.end > take.readable_from) {
                 first = first.min(run.offsets.start);
             }
         }
@@ -256,19 +309,6 @@ impl SharePartition {
         }
     }
 
-    /// The active records within `offsets` that may be delivered now.
-    fn ready(
-        &self,
-        offsets: Range<Offset>,
-        passes_repeats: bool,
-    ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
-        let runs = self.runs.overlapping(&offsets).iter();
-        let runs = runs.filter(move |run| {
-            is_ready(run) && !(passes_repeats && run.turn.is_repeat(run.deliveries))
-        });
-        runs.map(move |run| (overlap(&run.offsets, &offsets), run))
-    }
-
     /// The offsets to read next for `take`. They may lie beyond the end of the log.
     pub(crate) fn wanted(&self, take: &Take) -> Option<Range<Offset>> {
         let capacity = self.capacity(take);
@@ -280,7 +320,7 @@ impl SharePartition {
         let count = left.min(capacity.window);
         let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
         let from = take.cursor.max(self.log_start);
-        let ready = self.ready(from..END, take.passes_repeats).map(|(offsets, _)| offsets);
+        let ready = self.runs.ready(from..END, take.passes_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(unseen) {
             let is_far =
@@ -325,8 +365,14 @@ impl SharePartition {
                     break;
                 }
                 let count = picks.len();
-                self.track(take, &mut capacity, batch);
-                self.pick(take, &mut capacity, at..batch.offsets.end, &mut picks);
+                capacity.track(&mut self.runs, take, batch);
+                take.pick(
+                    &self.runs,
+                    &self.policy,
+                    &mut capacity,
+                    at..batch.offsets.end,
+                    &mut picks,
+                );
                 if picks.len() > count {
                     used.push(index);
                 }
@@ -352,73 +398,6 @@ impl SharePartition {
                 self.totals.expired += self.policy.discard(run, self.log_start);
             }
         });
-    }
-
-    /// Starts to track as much of a batch as the limits allow.
-    fn track(&mut self, take: &Take, capacity: &mut Capacity, batch: &Batch) {
-        let end = self.runs.end();
-        let unseen = batch.offsets.end.since(self.runs.end());
-        if unseen > 0 && capacity.window > 0 {
-            let allowed = if take.is_exact {
-                capacity.window.min(take.records_left)
-            } else {
-                capacity.window_max
-            };
-            let added = unseen.min(allowed);
-            self.runs.extend_to(end.plus(added));
-            capacity.window -= added;
-            capacity.window_max -= added;
-        }
-    }
-
-    /// Chooses the records of one batch.
-    fn pick(
-        &self,
-        take: &mut Take,
-        capacity: &mut Capacity,
-        offsets: Range<Offset>,
-        picks: &mut Vec<(Range<Offset>, ())>,
-    ) {
-        for (ready, run) in self.ready(offsets, take.passes_repeats) {
-            if !self.admits(take, run) {
-                take.records_left = 0;
-                return;
-            }
-            let is_exact = take.is_exact || take.suspect.is_some() || self.policy.scans();
-            let quota = if is_exact { take.records_left.min(capacity.locks) } else { i64::MAX };
-            let count = len(&ready).min(quota);
-            if count <= 0 {
-                return;
-            }
-            let picked = ready.start..ready.start.plus(count);
-            take.add(picked.clone(), run.deliveries.saturating_add(1));
-            capacity.locks -= count;
-            take.has_fresh |= !run.turn.is_repeat(run.deliveries);
-            picks.push((picked, ()));
-        }
-    }
-
-    /// Isolates a poison record. From half the delivery limit on, each delivery is half as large
-    /// as the one before and holds no other records, and the last attempt is alone.
-    fn admits(&self, take: &mut Take, run: &Run) -> bool {
-        let limit = self.policy.delivery_limit;
-        let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
-        let suspect = is_suspect.then_some(run.deliveries);
-        if !take.acquired.is_empty() {
-            return take.suspect == suspect;
-        }
-        if is_suspect {
-            let is_last = run.deliveries >= limit - 1;
-            if is_last && !take.is_first {
-                return false;
-            }
-            let before =
-                if run.delivered_among == 0 { run.len() } else { run.delivered_among.into() };
-            let allowed = if is_last { 1 } else { (before / 2).max(1) };
-            take.records_left = take.records_left.min(allowed);
-            (take.suspect, take.is_last_attempt) = (suspect, is_last);
-        }
-        true
     }
 
     fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {

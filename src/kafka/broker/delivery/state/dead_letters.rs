@@ -1,39 +1,13 @@
 //! Decides how dead letters are written, so that each is written exactly once.
 //!
-//! Before any letter is sent, a *mark* is stored: a committed offset of the dead-letter partition.
-//! Every copy that any leader writes for a record in Archiving thus lies at or above the mark. The
-//! dead-letter partition's leader searches from there, and appends only the missing letters.
-//!
-//! To change the destination, the mark is stored as sealed, which stops all calls that are still on
-//! their way. A last search then finds every letter that the old destination will ever have.
+//! A record stays in Archiving until its letter is replicated. `mark` says where to search for it.
 
 use super::SharePartition;
-use super::runs::{Cause, Durability, State};
+use super::runs::{Cause, State};
 use super::waiting::{Class, Wait};
+use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
-
-/// Where to search for letters that were written already.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
-    pub(crate) topic: TopicId,
-    pub(crate) partition: PartitionIndex,
-    pub(crate) offset: Offset,
-    pub(crate) is_sealed: bool,
-}
-
-/// The next step towards the group's dead-letter topic.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Route {
-    /// Set a mark in the dead-letter topic.
-    Choose,
-    /// Wait until the mark is stored.
-    Wait,
-    Send(Mark),
-    /// Search to the end, and then clear the mark.
-    Leave(Mark),
-}
 
 /// A record whose letter is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,31 +31,6 @@ impl SharePartition {
             }
             _ => None,
         })
-    }
-
-    /// The mark, and whether it is stored. Letters may be sent only under a stored one.
-    pub(crate) fn mark(&self) -> Option<(Mark, bool)> {
-        self.mark.map(|mark| (mark, self.mark_durability == Durability::Stored))
-    }
-
-    /// The next step for writing letters to `topic`. A mark in another topic is sealed first.
-    pub(crate) fn route(&mut self, topic: TopicId) -> Route {
-        match self.mark() {
-            None => Route::Choose,
-            Some((_, false)) => Route::Wait,
-            Some((mark, true)) if mark.is_sealed => Route::Leave(mark),
-            Some((mark, true)) if mark.topic == topic => Route::Send(mark),
-            Some((mark, true)) => {
-                self.set_mark(Some(Mark { is_sealed: true, ..mark }));
-                Route::Wait
-            }
-        }
-    }
-
-    /// Chooses a destination. An earlier one must be sealed and searched to its end, or be gone.
-    pub(crate) fn set_mark(&mut self, mark: Option<Mark>) {
-        self.mark = mark;
-        self.mark_durability = Durability::Unwritten;
     }
 
     /// Finishes records in Archiving, and counts them. Such a record may have no letter, if an
@@ -113,10 +62,9 @@ impl SharePartition {
         // next search must find that letter again.
         let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
         if archiving().next().is_none() && self.waiting.count(Class::Letter) == 0 {
-            self.set_mark(None);
-        } else if let Some(mark) = self.mark.as_mut().filter(|_| !is_needed) {
-            self.has_mark_moved |= mark.offset != searched_to;
-            mark.offset = searched_to;
+            self.mark.set(None);
+        } else if !is_needed {
+            self.mark.advance_to(searched_to);
         }
     }
 }

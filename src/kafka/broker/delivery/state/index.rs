@@ -66,7 +66,7 @@ struct Extent {
 
 /// The pages that the store has, or will have after the write in flight.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(crate) struct Index {
     pages: BTreeMap<Offset, Extent>,
     /// The pages to delete.
     obsolete: BTreeSet<Offset>,
@@ -113,6 +113,12 @@ impl Index {
     fn resumes_at(&self) -> Offset {
         let small = self.pages.last_key_value().filter(|(_, last)| last.jobs < PAGE_JOBS_MIN);
         small.map_or(self.end(), |(first, _)| self.end().min(*first))
+    }
+
+    /// Notes that the store had no space for the pages of the write in flight.
+    pub(crate) fn postpone(&mut self) {
+        self.end_write(false);
+        (self.is_due, self.pause) = (false, REFUSAL_REFRESHES);
     }
 
     pub(super) fn end_write(&mut self, is_stored: bool) {
@@ -232,12 +238,6 @@ impl SharePartition {
         index.is_due = is_stale
             || !index.obsolete.is_empty()
             || unlisted.any(|job| !matches!(job.class(), Class::Fetch | Class::Repeat));
-    }
-
-    /// Notes that the store had no space for the pages of the write in flight.
-    pub(crate) fn postpone_index(&mut self) {
-        self.index.end_write(false);
-        (self.index.is_due, self.index.pause) = (false, REFUSAL_REFRESHES);
     }
 
     /// The pages for the write that has just begun, deletions first.

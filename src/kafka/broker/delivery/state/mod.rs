@@ -26,6 +26,7 @@ mod blocks;
 mod dead_letters;
 mod index;
 mod keys;
+mod mark;
 mod persist;
 mod receipts;
 mod runs;
@@ -36,9 +37,10 @@ mod waiting;
 
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Batch, Take};
-pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
+pub(crate) use dead_letters::{DeadLetter, is_missing};
 pub(crate) use index::{Contents, PAGE_JOBS_MAX, Page};
 pub(crate) use keys::KeyHash;
+pub(crate) use mark::{Mark, Route};
 pub(crate) use persist::{Stored, StoredRange, StoredState};
 pub(crate) use receipts::{ReceiptAck, Redemption};
 pub(crate) use runs::{Cause, Owner};
@@ -46,14 +48,12 @@ pub(crate) use scan::{Round, Scan, Seen};
 
 use index::Index;
 use keys::Keys;
+use mark::MarkState;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
-use runs::{Durability, Run, Runs, State, Turn};
+use runs::{Run, Runs, State, Turn};
 use std::ops::Range;
 use waiting::{Class, Time, Waiting};
-
-/// With this many unstored ranges, finishing deleted records pauses until the next write.
-const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -184,7 +184,7 @@ pub(crate) struct SharePartition {
     runs: Runs,
     waiting: Waiting,
     keys: Keys,
-    index: Index,
+    pub(crate) index: Index,
     /// The offset below which no record is `Turn::Unread`.
     scanned: Offset,
     /// Where [`Self::next_to_verify`] goes on, in each [`Round`].
@@ -195,13 +195,7 @@ pub(crate) struct SharePartition {
     repeat_fetches: u8,
     now: Time,
     log_start: Offset,
-    mark: Option<Mark>,
-    /// Whether the mark's destination is stored. Its stored offset may lag, which only lengthens a
-    /// search.
-    mark_durability: Durability,
-    /// Whether the mark's offset has moved. The stored offset blocks deletions, so it needs a
-    /// write.
-    has_mark_moved: bool,
+    pub(crate) mark: MarkState,
     totals: Totals,
 }
 
@@ -256,7 +250,7 @@ impl SharePartition {
         if let Some(class) =
             unwanted.into_iter().flatten().find(|class| self.waiting.count(*class) > 0)
         {
-            let runs = self.waiting.take(&[class], Offset::ZERO, self.write_capacity() as i64);
+            let runs = self.waiting.take(&[class], Offset::ZERO, self.runs.write_capacity() as i64);
             self.runs.insert(runs);
         }
         let policy = self.policy;
@@ -293,12 +287,6 @@ impl SharePartition {
         for (offsets, ()) in ranges {
             self.waiting.update(offsets, |job| job.turn = policy.absent(job.turn, job.deliveries));
         }
-    }
-
-    /// How many more ranges background work may add to the next write.
-    fn write_capacity(&self) -> usize {
-        let unstored = self.runs.iter().filter(|run| run.durability != Durability::Stored);
-        UNSTORED_RANGES_MAX.saturating_sub(unstored.count())
     }
 
     /// Forgets the records that are stored as finished, and moves those that wait to `waiting`.

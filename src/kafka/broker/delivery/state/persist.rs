@@ -1,8 +1,8 @@
 //! Loading the stored state, and the writes that keep it current. One write is in flight at a time.
 
-use super::dead_letters::Mark;
 use super::index::{Index, Page, Recall};
 use super::keys::Keys;
+use super::mark::{Mark, MarkState};
 use super::runs::{Cause, Durability, Lock, Owner, Run, Runs, State, Turn};
 use super::scan::Seen;
 use super::waiting::{Job, Time, Waiting};
@@ -67,9 +67,7 @@ impl SharePartition {
             repeat_fetches: 0,
             now: Time { monotonic_ms: now_ms, wall_ms: 0 },
             log_start: Offset::ZERO,
-            mark: stored.mark,
-            mark_durability: Durability::Stored,
-            has_mark_moved: false,
+            mark: MarkState::load(stored.mark),
             totals: Totals::default(),
         };
         let mut recall = Recall::new(pages, policy.contents(), log_end);
@@ -162,8 +160,7 @@ impl SharePartition {
     }
 
     pub(crate) fn needs_write(&self) -> bool {
-        self.mark_durability == Durability::Unwritten
-            || self.has_mark_moved
+        self.mark.needs_write()
             || self.index.is_due()
             || self.runs.iter().any(|run| run.durability == Durability::Unwritten)
     }
@@ -174,10 +171,7 @@ impl SharePartition {
         if !self.needs_write() {
             return None;
         }
-        if self.mark_durability == Durability::Unwritten {
-            self.mark_durability = Durability::Writing;
-        }
-        self.has_mark_moved = false;
+        let mark = self.mark.begin_write();
         let start = self.oldest();
         let mut ranges: Vec<StoredRange> = Vec::new();
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Unwritten) {
@@ -208,7 +202,7 @@ impl SharePartition {
                 _ => ranges.push(StoredRange { offsets: run.offsets.clone(), state, deliveries }),
             }
         }
-        Some(Stored { start, ranges, mark: self.mark })
+        Some(Stored { start, ranges, mark })
     }
 
     /// Ends the write in flight. After a failure its acknowledgements are undone. The store may
@@ -216,9 +210,7 @@ impl SharePartition {
     pub(crate) fn end_write(&mut self, is_stored: bool) {
         self.index.end_write(is_stored);
         let outcome = if is_stored { Durability::Stored } else { Durability::Unwritten };
-        if self.mark_durability == Durability::Writing {
-            self.mark_durability = outcome;
-        }
+        self.mark.end_write(outcome);
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
             // The store may have moved its start past the record, and would then drop its next

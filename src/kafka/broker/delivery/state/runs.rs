@@ -1,9 +1,14 @@
 //! The active records, as ranges of records in the same state.
 
 use super::keys::KeyHash;
+use super::{len, overlap};
 use purlin_admin_api::receipts::Holder;
+use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
+
+/// With this many unstored ranges, finishing deleted records pauses until the next write.
+const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The retry time of a record that need not wait.
 pub(super) const AT_ONCE: i64 = i64::MIN;
@@ -151,7 +156,7 @@ impl Run {
     }
 
     pub(super) fn len(&self) -> i64 {
-        super::len(&self.offsets)
+        len(&self.offsets)
     }
 
     /// Sets a state that the store must learn.
@@ -173,6 +178,16 @@ impl Run {
             self.deliveries = self.deliveries.saturating_sub(1);
             self.change(State::Available { at_ms: AT_ONCE });
         }
+    }
+
+    /// Whether the records may be delivered now.
+    pub(super) fn is_ready(&self) -> bool {
+        matches!(self.turn, Turn::Free | Turn::Next)
+            && match self.state {
+                State::Available { at_ms } => at_ms == AT_ONCE && self.undo.is_none(),
+                State::Acquired(_) => Mutant::ShareLockIgnored.is_active(),
+                State::Delayed { .. } | State::Archiving(_) | State::Finished => false,
+            }
     }
 
     /// Whether it is finished for every later leader too.
@@ -292,6 +307,30 @@ impl Runs {
     /// The runs that have any of these offsets, whole.
     pub(super) fn overlapping(&self, offsets: &Range<Offset>) -> &[Run] {
         &self.list[self.indexes(offsets)]
+    }
+
+    /// The active records within `offsets` that may be delivered now.
+    pub(super) fn ready(
+        &self,
+        offsets: Range<Offset>,
+        passes_repeats: bool,
+    ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
+        let runs = self.overlapping(&offsets).iter();
+        let runs = runs.filter(move |run| {
+            run.is_ready() && !(passes_repeats && run.turn.is_repeat(run.deliveries))
+        });
+        runs.map(move |run| (overlap(&run.offsets, &offsets), run))
+    }
+
+    /// How many active records from `from` on may be delivered now.
+    pub(super) fn ready_records(&self, from: Offset, passes_repeats: bool) -> i64 {
+        self.ready(from..Offset(i64::MAX), passes_repeats).map(|(offsets, _)| len(&offsets)).sum()
+    }
+
+    /// How many more ranges background work may add to the next write.
+    pub(super) fn write_capacity(&self) -> usize {
+        let unstored = self.iter().filter(|run| run.durability != Durability::Stored);
+        UNSTORED_RANGES_MAX.saturating_sub(unstored.count())
     }
 
     /// Calls `change` for the tracked parts of `ranges`, which ascend and do not overlap.

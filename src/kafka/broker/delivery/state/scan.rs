@@ -91,7 +91,7 @@ impl SharePartition {
             self.policy.is_ordered
                 && self.runs.iter().any(|run| run.turn.is_gone() && holds_unknown_key(run))
         };
-        if !self.has_space() || self.write_capacity() == 0 || is_blind() {
+        if !self.has_space() || self.runs.write_capacity() == 0 || is_blind() {
             return None;
         }
         let first = self.first_unread();
@@ -120,7 +120,7 @@ impl SharePartition {
             return;
         }
         let mut vacancies = self.vacancies();
-        let gaps_max = self.write_capacity();
+        let gaps_max = self.runs.write_capacity();
         let mut gaps = Vec::new();
         let mut active = Vec::new();
         let mut jobs = Vec::new();
@@ -230,7 +230,7 @@ impl SharePartition {
         let starts = [scan.offsets.start].into_iter().chain(present().map(Offset::next));
         let gaps = starts.zip(present().chain([scan.offsets.end])).map(|(from, to)| (from..to, ()));
         let active = gaps.filter(|(gap, ())| !self.runs.overlapping(gap).is_empty());
-        let active: Vec<_> = active.take(self.write_capacity()).collect();
+        let active: Vec<_> = active.take(self.runs.write_capacity()).collect();
         self.runs.update(&active, |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
                 run.turn = self.policy.absent(run.turn, run.deliveries);

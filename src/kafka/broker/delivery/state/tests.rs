@@ -410,12 +410,12 @@ fn a_mark_is_usable_once_stored_and_goes_with_the_last_letter() {
         offset: Offset(7),
         is_sealed: false,
     };
-    it.state.set_mark(Some(mark));
+    it.state.mark.set(Some(mark));
     it.write(false);
-    assert_eq!(it.state.mark(), Some((mark, false)));
+    assert_eq!(it.state.mark.get(), Some((mark, false)));
     it.write(true);
     it.state.dead_lettered(&BTreeSet::from([Offset(1)]), Offset(9));
-    assert_eq!(it.state.mark(), Some((Mark { offset: Offset(9), ..mark }, true)));
+    assert_eq!(it.state.mark.get(), Some((Mark { offset: Offset(9), ..mark }, true)));
     it.state.dead_lettered(&BTreeSet::from([Offset(0)]), Offset(10));
     assert_eq!(it.write(true), Some(Stored { start: Offset(2), ranges: vec![], mark: None }));
 }
@@ -431,14 +431,14 @@ fn a_mark_stays_below_a_successors_letter_for_a_record_that_is_being_stored() {
     };
     it.fetch(ANN, 2);
     it.send(ANN, &[(0..1, Reject)]).unwrap();
-    it.state.set_mark(Some(mark));
+    it.state.mark.set(Some(mark));
     it.write(true);
     it.send(ANN, &[(1..2, Reject)]).unwrap();
     it.state.begin_write();
     it.state.dead_lettered(&BTreeSet::from([Offset(0), Offset(1)]), Offset(9));
     it.state.end_write(true);
     assert_eq!(it.state.dead_letters().count(), 1);
-    assert_eq!(it.state.mark(), Some((mark, true)));
+    assert_eq!(it.state.mark.get(), Some((mark, true)));
 }
 
 #[test]
@@ -670,7 +670,7 @@ fn pages_that_had_no_space_are_written_again_after_a_pause() {
     it.state.refresh_index();
     it.state.begin_write();
     it.state.take_pages();
-    it.state.postpone_index();
+    it.state.index.postpone();
     it.state.end_write(true);
     assert_eq!((0..99).position(|_| it.store_index() == 5), Some(29));
 }

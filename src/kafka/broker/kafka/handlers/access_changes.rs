@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::resources::Refused;
 use crate::kafka::audit::Entry;
-use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::access::MEMBERSHIPS_MAX;
-use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use purlin_base::limits::access::{CHANGES_PER_REQUEST_MAX, MEMBERSHIPS_MAX};
 use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
 use purlin_base::protocol::{ApiKey, ErrorCode, Str};
 use purlin_security::access::{

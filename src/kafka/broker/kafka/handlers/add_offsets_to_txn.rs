@@ -1,7 +1,8 @@
 //! AddOffsetsToTxn: adds the partition that holds a group's offsets to a transaction.
 
 use super::transactions;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,

@@ -1,7 +1,9 @@
 //! AddPartitionsToTxn: adds all partitions of a transaction's request, or none.
 
-use super::{common, groups, restore, transactions};
-use crate::kafka::dispatch::{Broker, Call};
+use super::{common, groups, transactions};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use crate::kafka::writability;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::add_partitions_to_txn::{
@@ -105,7 +107,7 @@ async fn operate(
     // A marker would take an offset that the restore needs.
     let image = broker.context.metadata.image();
     for name in &partitions {
-        restore::check_writable(&image, &name.topic).map_err(|failure| failure.code)?;
+        writability::check_writable(&image, &name.topic).map_err(|failure| failure.code)?;
     }
     let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
     let operation = match requested.verify_only {

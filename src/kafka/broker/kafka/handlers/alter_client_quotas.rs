@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::access_changes::{check_count, commit, outcome};
 use super::resources::Refused;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ApiKey;
 use purlin_base::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,

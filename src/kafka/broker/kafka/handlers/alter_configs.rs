@@ -1,7 +1,8 @@
 //! AlterConfigs: the given configs replace all that were set (KIP-133).
 
 use super::resources::{self, ResourceRequest};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };

@@ -1,7 +1,8 @@
 //! AlterPartitionReassignments: moves partitions to other brokers, or gives a move up (KIP-455,
 //! KIP-860). A move that was begun goes on by itself.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_admin_api::tags::PLANNED_TAG;
 use purlin_base::protocol::messages::alter_partition_reassignments::{

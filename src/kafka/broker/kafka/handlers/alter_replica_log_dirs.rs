@@ -4,7 +4,8 @@
 //! other directory is unknown. `kafka-reassign-partitions` sends this when a plan names
 //! directories.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopic, AlterReplicaLogDirTopicResult,

@@ -1,7 +1,8 @@
 //! AlterShareGroupOffsets: sets the start offsets of an empty share group (KIP-932).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::alter_share_group_offsets::{

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use super::access_changes::{applied, check_count, commit, latest, outcome};
 use super::resources::Refused;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
 use purlin_base::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,

@@ -1,7 +1,8 @@
 //! ApiVersions: what is served, in which versions (KIP-35, KIP-511, KIP-584, KIP-1242).
 
-use crate::kafka::connection::ResponseFrame;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use crate::kafka::outcome::ResponseFrame;
 use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };

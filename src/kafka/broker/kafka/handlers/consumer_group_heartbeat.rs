@@ -1,7 +1,8 @@
 //! ConsumerGroupHeartbeat: a member of a consumer group joins, stays or leaves (KIP-848).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };

@@ -2,7 +2,8 @@
 
 use super::access_changes::{check_count, commit, outcome, require_authorizer};
 use super::resources::Refused;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ApiKey;
 use purlin_base::protocol::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,

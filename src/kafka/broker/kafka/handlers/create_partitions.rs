@@ -5,7 +5,8 @@ mod ends;
 use std::collections::HashMap;
 
 use super::{common, mutations};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -31,7 +32,7 @@ pub(in crate::kafka) async fn handle(
     let mut rows = Vec::with_capacity(times_named.len());
     let mut wanted = Vec::new();
     for topic in &request.topics {
-        let refusal = broker.context.metadata.image().state().mirror_refusal(&topic.name);
+        let refusal = broker.context.metadata.image().state().read_only_reason(&topic.name);
         match times_named.remove(&*topic.name) {
             None => {}
             Some(2..) => rows.push(row(

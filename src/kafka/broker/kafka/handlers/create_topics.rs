@@ -5,7 +5,8 @@ use purlin_settings::broker::NUM_PARTITIONS;
 use std::collections::HashMap;
 
 use super::{common, mutations};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::env::rng;
 use purlin_base::protocol::messages::create_topics::{

@@ -3,7 +3,8 @@
 //! They are listed because clients such as franz-go infer Kafka's version from the listed APIs, and
 //! take a broker without these for one from before 1.1.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::delegation_tokens::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,

@@ -8,7 +8,8 @@ use super::access_changes::{
     acl_filter, check_count, commit, latest, outcome, require_authorizer, selects,
 };
 use super::resources::Refused;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse,

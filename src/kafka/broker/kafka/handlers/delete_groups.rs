@@ -1,7 +1,8 @@
 //! DeleteGroups: deletes groups that have no members, and their offsets (KIP-229).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::delete_groups::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
 };

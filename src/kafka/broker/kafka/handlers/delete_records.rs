@@ -9,7 +9,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::common;
 use super::saving::{Shortfall, image_for_deletion};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use crate::kafka::tiered_storage::Removal;
 use crate::kafka::view::View;
@@ -122,7 +123,7 @@ fn check(
     if common::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if image.state().mirror_refusal(name).is_some() || protection(image, name).is_some() {
+    if image.state().read_only_reason(name).is_some() || protection(image, name).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }
     let partition =

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::saving::{Shortfall, image_for_deletion};
 use super::{common, mutations};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use crate::kafka::tiered_storage::Removal;
 use purlin_admin_api::tags::UNSAVED_TAG;

@@ -1,7 +1,8 @@
 //! DescribeAcls: the ACLs that match a filter, grouped by resource pattern (KIP-140).
 
 use super::access_changes::{acl_filter, applied, outcome, require_authorizer, selects};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::SUBJECT_ACLS_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;

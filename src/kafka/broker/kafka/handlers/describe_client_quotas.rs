@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::access_changes::{applied, outcome};
 use super::resources::Refused;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,

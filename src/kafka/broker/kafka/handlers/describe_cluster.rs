@@ -4,7 +4,8 @@
 //! with (`bootstrap.controllers`) is served like any other. The controllers are the nodes that
 //! vote.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::read_only::Mode;
 use crate::kafka::view::{NodeAddress, View};
 use purlin_base::ordered::SortDyn as _;

@@ -4,8 +4,9 @@ mod in_force;
 
 use super::estimates::{ROW_BYTES, TEXT_WEIGHT};
 use super::resources::{self, Refused, Target, loggers, named};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::context::Context;
-use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -32,7 +33,8 @@ const DOCUMENTATION_BYTES: usize = 160;
 /// A resource counts as at least this many configs, because all of its configs are looked up.
 const CONFIGS_MIN: usize = 8;
 
-/// Computed configs that backups and mirrors request by name. They are not listed otherwise.
+/// Computed configs that tools which copy a topic request by name. They are not listed
+/// otherwise.
 const DERIVED_CONFIGS: [&str; 3] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG, KEPT_SETTINGS.name];
 
 /// Handles the request.
@@ -210,7 +212,7 @@ fn replicas_target(topic: &Topic) -> Option<ConfigEntry> {
 }
 
 fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
-    let synced = image.state().mirrors().copy_synced_at(topic)?;
+    let synced = image.state().upstream_synced_at(topic)?;
     let doc = "When the copy last had all records of its source.";
     Some(derived(COPY_SYNCED_CONFIG, synced.0, doc))
 }

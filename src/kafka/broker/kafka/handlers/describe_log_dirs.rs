@@ -4,7 +4,8 @@
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::TIER_USAGE_TAG;
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::protocol::messages::describe_log_dirs::{

@@ -1,7 +1,8 @@
 //! DescribeProducers: the producers that this node's replica of a partition remembers (KIP-664).
 
 use super::common;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_producers::{

@@ -2,7 +2,8 @@
 //! KIP-853). A node that is not the controller asks the controller.
 
 use super::common::CLUSTER_METADATA_TOPIC;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDescription,

@@ -1,7 +1,8 @@
 //! DescribeShareGroupOffsets: start offsets and lag (KIP-932, KIP-1226).
 
 use super::groups::{self, ResponseBudget};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::limits::ARRAY_ENTRIES_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::Str;

@@ -4,7 +4,8 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 use super::common;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::view::View;
 use crate::limits;
 use purlin_base::protocol::messages::describe_topic_partitions::{

@@ -1,7 +1,8 @@
 //! DescribeTransactions: the state of ids that this node coordinates (KIP-664).
 
 use super::groups::{self, ResponseBudget};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };

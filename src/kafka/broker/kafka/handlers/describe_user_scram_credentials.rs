@@ -6,7 +6,8 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 use super::access_changes::applied;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
 use purlin_base::protocol::messages::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,

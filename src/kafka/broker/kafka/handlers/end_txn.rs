@@ -1,7 +1,8 @@
 //! EndTxn: answered once the decision is replicated. The markers follow.
 
 use super::transactions;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use purlin_coordinator::txn::{Operation, Producer};
 

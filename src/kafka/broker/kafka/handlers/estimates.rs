@@ -8,7 +8,8 @@
 use super::common;
 use super::describe_configs::{merge_repeats, resource_bytes};
 use super::repeats::{NamedPartitions, keep_first};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::limits::DESCRIBE_PARTITIONS_MAX;
 use purlin_admin_api::tags::{MEMBERSHIP_TAG, REBALANCE_TAG};
 use purlin_base::protocol::Str;

@@ -14,19 +14,20 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::kafka::budget::Lease;
-use crate::kafka::connection::Outcome;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
     PartitionKey, Plan, Seen, SessionRequest, SessionResponse, TopicRef, Wanted,
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
+use crate::kafka::outcome::Outcome;
 use crate::kafka::tiered_storage;
 use crate::kafka::view::NodeAddress;
 use crate::kafka::{errors, read_only};
 use crate::limits;
 use purlin_admin_api::tags::{COPIER_TAG, KNOWN_PARTITIONS_TAG};
+use purlin_base::env::budget::Lease;
 use purlin_base::protocol::messages::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, NodeEndpoint,
     PartitionData,
@@ -43,7 +44,6 @@ mod nearby;
 mod pass;
 mod read;
 
-pub(in crate::kafka) use nearby::Offers;
 use pass::Pass;
 use read::{Limits, Reader};
 

@@ -7,7 +7,8 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::{common, transactions};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{NodeAddress, View};
 use crate::limits::GROUP_TOPIC_WAIT_MS;

@@ -1,7 +1,8 @@
 //! What the handlers of group APIs share: admission, calls to the coordinator, and a bound on the
 //! size of responses.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::{errors, read_only};
 use purlin_base::env::rng;
 use purlin_base::protocol::schema::{Layout, Wire};

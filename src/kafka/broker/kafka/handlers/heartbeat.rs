@@ -1,7 +1,8 @@
 //! Heartbeat: a member of a classic group is alive.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use purlin_coordinator::{Request, Response};
 

@@ -1,7 +1,8 @@
 //! IncrementalAlterConfigs: only the named configs change (KIP-339).
 
 use super::resources::{self, Refused, ResourceRequest};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,

@@ -2,7 +2,8 @@
 //! (KIP-98, KIP-360).
 
 use super::transactions;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::init_producer_id::{
     InitProducerIdRequest, InitProducerIdResponse,

@@ -1,7 +1,8 @@
 //! JoinGroup: answered once the others have joined, too.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_coordinator::{Request, Response};
 

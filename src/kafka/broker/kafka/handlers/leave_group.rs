@@ -1,7 +1,8 @@
 //! LeaveGroup: members of a classic group leave.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 use purlin_coordinator::{Request, Response};
 

@@ -1,7 +1,8 @@
 //! ListGroups: the groups that this node coordinates. Clients ask every node.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use purlin_coordinator::{Request, Response};

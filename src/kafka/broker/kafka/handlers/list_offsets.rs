@@ -8,7 +8,8 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::tiered_storage::LOOKUPS_MAX;

@@ -1,6 +1,7 @@
 //! ListTransactions: the ids that this node coordinates (KIP-664).
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,

@@ -1,7 +1,6 @@
 //! Metadata: lists brokers, topics and the leaders of their partitions. It also creates unknown
 //! topics that a request names, if automatic creation is allowed.
 
-use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
 use std::collections::BTreeSet;
@@ -10,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use super::mutations;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::read_only::Mode;
 use crate::kafka::view::View;
 use purlin_admin_api::tags::NO_QUORUM_TAG;
@@ -160,7 +160,7 @@ impl Lookup<'_> {
         let count = usize::try_from(NUM_PARTITIONS.get(config)).unwrap_or(1);
         let state = self.view.image.state();
         if state.partition_limit_refusal(count, config.replication_factor_default()).is_none() {
-            AutoCreations::begin(self.broker, self.call, missing);
+            begin_auto_creation(self.broker, self.call, missing);
             return rows;
         }
         let refused: BTreeSet<&str> = missing.iter().map(TopicName::as_str).collect_tree();
@@ -220,7 +220,7 @@ impl Lookup<'_> {
         let Ok(valid) = TopicName::new(name) else {
             return failed(topic, ErrorCode::InvalidTopicException);
         };
-        if creates && !self.broker.context.metadata.image().state().mirrors().reserves(name) {
+        if creates && !self.broker.context.metadata.image().state().is_topic_name_reserved(name) {
             missing.push(valid);
         }
         match self.mode.is_some_and(Mode::has_outdated_metadata) {
@@ -286,41 +286,35 @@ fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataRespon
     }
 }
 
-/// Topics that are being created because somebody asked for them. The one who asked first is told
-/// that the topic is unknown, and asks again soon.
-#[derive(Debug, Default)]
-pub(in crate::kafka) struct AutoCreations(Mutex<BTreeSet<TopicName>>);
-
-impl AutoCreations {
-    /// Creates the topics in the background, except those that are being created already or exceed
-    /// the mutation quota or `AUTO_CREATIONS_IN_FLIGHT_MAX`.
-    fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
-        let partitions = usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(1);
-        let fresh: Vec<TopicName> = {
-            let mut running = broker.auto_creations.0.lock();
-            wanted
-                .into_iter()
-                .filter(|name| {
-                    running.len() < AUTO_CREATIONS_IN_FLIGHT_MAX
-                        && !running.contains(name)
-                        && mutations::admit(call, 0, partitions)
-                        && running.insert(name.clone())
-                })
-                .collect()
-        };
-        if fresh.is_empty() {
-            return;
-        }
-        let ends = Ends { broker: Arc::clone(broker), names: fresh };
-        let session = Arc::clone(&call.session);
-        let client_id = call.client_id.clone();
-        spawn::spawn("topic creation", async move {
-            create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
-        });
+/// Creates the topics in the background, except those that are being created already or exceed
+/// the mutation quota or `AUTO_CREATIONS_IN_FLIGHT_MAX`. The client is told that they are unknown,
+/// and soon asks again.
+fn begin_auto_creation(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
+    let partitions = usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(1);
+    let fresh: Vec<TopicName> = {
+        let mut running = broker.auto_creations.lock();
+        wanted
+            .into_iter()
+            .filter(|name| {
+                running.len() < AUTO_CREATIONS_IN_FLIGHT_MAX
+                    && !running.contains(name)
+                    && mutations::admit(call, 0, partitions)
+                    && running.insert(name.clone())
+            })
+            .collect()
+    };
+    if fresh.is_empty() {
+        return;
     }
+    let ends = Ends { broker: Arc::clone(broker), names: fresh };
+    let session = Arc::clone(&call.session);
+    let client_id = call.client_id.clone();
+    spawn::spawn("topic creation", async move {
+        create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
+    });
 }
 
-/// Removes its names from `AutoCreations` on drop, however the creation ends.
+/// Removes its names from `Broker::auto_creations` on drop, however the creation ends.
 struct Ends {
     broker: Arc<Broker>,
     names: Vec<TopicName>,
@@ -328,7 +322,7 @@ struct Ends {
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        let mut running = self.broker.auto_creations.0.lock();
+        let mut running = self.broker.auto_creations.lock();
         for name in &self.names {
             running.remove(name);
         }

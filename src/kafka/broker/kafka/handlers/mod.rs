@@ -78,5 +78,3 @@ pub(super) mod txn_offset_commit;
 pub(super) mod unregister_broker;
 pub(super) mod update_features;
 pub(super) mod write_txn_markers;
-
-pub(super) use metadata::AutoCreations;

@@ -1,6 +1,6 @@
 //! The controller mutation quota: partitions created or deleted per second (KIP-599).
 
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use purlin_metadata::limits::PARTITIONS_PER_TOPIC_MAX;
 use purlin_security::access::QuotaKind;
 

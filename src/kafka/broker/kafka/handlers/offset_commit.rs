@@ -1,7 +1,8 @@
 //! OffsetCommit: answered once the offsets are on the disks of all in-sync replicas.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,

@@ -1,7 +1,8 @@
 //! OffsetDelete: deletes committed offsets of a group (KIP-496).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 use purlin_coordinator::{Request, Response};
 

@@ -2,7 +2,8 @@
 //! version 8 (KIP-709). Coordinators know only the newer form.
 
 use super::groups::{self, ResponseBudget};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::limits::PARTITIONS_MAX;

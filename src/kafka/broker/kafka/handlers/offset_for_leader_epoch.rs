@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::common;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
 use crate::kafka::tiered_storage::FETCH_WAIT_MS;
@@ -74,10 +75,9 @@ async fn look_up(
     let partition = common::hosted_by_name(&broker.context, image, name, requested.partition)?;
     if let Some(end) = image
         .state()
-        .mirrors()
-        .source_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)
+        .upstream_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)
     {
-        // The epoch is one of a mirror's source. Until the cut-over fixes its end, the response
+        // The epoch is one of the upstream topic. Until the cut-over fixes its end, the response
         // holds only in the leader epoch that the client knows.
         let is_behind = image
             .partition(partition.topic_partition())

@@ -9,10 +9,8 @@
 mod parts;
 mod redirect;
 mod schemas;
-mod targets;
+pub(in crate::kafka) mod targets;
 mod verify;
-
-pub(in crate::kafka) use targets::Targets;
 
 use purlin_storage::{Incoming, KeyError, Keys, batch_flushes, yield_for};
 use std::future::poll_fn;
@@ -26,10 +24,11 @@ use tokio::time::Instant;
 
 use super::common::Traffic;
 use super::restore;
-use crate::kafka::connection::Outcome;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
+use crate::kafka::outcome::Outcome;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use parts::Parts;
@@ -50,14 +49,12 @@ use purlin_replication::partition::{self, Acks, Appended, Group, Written};
 use purlin_security::access::{Operation, QuotaKind, Resource};
 use redirect::Redirect;
 use std::cmp::Ordering;
-use targets::Target;
+use targets::{TOPIC_IDS_SINCE, Target};
 use verify::Verified;
 
 /// By about this factor, gzip and zstd shrink a batch of text.
 const USUAL_COMPRESSION_RATIO: usize = 8;
 
-/// First version that names topics by id.
-const TOPIC_IDS_SINCE: i16 = 13;
 /// First version that may carry zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 /// First version whose response names the current leader (KIP-951).

@@ -5,8 +5,9 @@ mod dead_letters;
 pub(super) mod loggers;
 pub(super) mod named;
 
-use super::super::dispatch::{Broker, Call};
 use super::super::errors;
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, TopicName};
 use purlin_metadata::state::configs::ConfigResource;
@@ -175,7 +176,8 @@ pub(super) async fn alter(
             match target {
                 Target::Standard(resource) => {
                     let image = broker.context.metadata.image();
-                    if let Some(message) = image.state().mirror_config_refusal(&resource, &change) {
+                    if let Some(message) = image.state().read_only_config_reason(&resource, &change)
+                    {
                         return Err(Refused { code: ErrorCode::PolicyViolation, message });
                     }
                     indexes.push(index);

@@ -11,10 +11,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::kafka::connection::Outcome;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
+use crate::kafka::outcome::Outcome;
 use crate::kafka::tiered_storage::TierError;
 use crate::limits;
 use purlin_admin_api::tags::{ATTACH_TAG, RESTORE_TAG};
@@ -23,8 +24,7 @@ use purlin_base::protocol::messages::produce::{
 };
 use purlin_base::protocol::{ApiKey, ErrorCode, Str};
 use purlin_base::types::tier::{ATTACH_MARKER, Attachment};
-use purlin_base::types::{Offset, TopicName, TopicPartition};
-use purlin_metadata::Image;
+use purlin_base::types::{Offset, TopicPartition};
 use purlin_replication::partition::{Appended, Partition};
 use purlin_security::access::{Operation, Resource, audit};
 
@@ -43,18 +43,6 @@ fn failure(code: ErrorCode, message: String) -> ProduceFailure {
 /// Whether the request is for [`handle`].
 pub(super) fn is_restore(request: &ProduceRequest) -> bool {
     restore_id(request).is_some()
-}
-
-/// Rejects an ordinary produce to a topic that is being restored or mirrored.
-pub(super) fn check_writable(image: &Image, topic: &TopicName) -> Result<(), ProduceFailure> {
-    if let Some(message) = image.state().mirror_refusal(topic.as_str()) {
-        return Err(failure(ErrorCode::PolicyViolation, message));
-    }
-    if image.running_restore(topic).is_none() {
-        return Ok(());
-    }
-    let message = format!("topic '{topic}' is read-only until `purlin cluster restore` finishes");
-    Err(failure(ErrorCode::PolicyViolation, message))
 }
 
 /// Appends at once, and responds when the batches or the attachment are committed.

@@ -1,7 +1,7 @@
 //! What DeleteTopics and DeleteRecords wait for: the current metadata, and the upload of what they
 //! remove.
 
-use crate::kafka::dispatch::Broker;
+use crate::kafka::broker::Broker;
 use crate::kafka::errors;
 use crate::kafka::tiered_storage::Removal;
 use purlin_base::ordered::CollectTree as _;

@@ -3,8 +3,9 @@
 use super::share_fetch::receipts;
 use super::share_fetch::request::{Acks, Refusal, Scope, admit};
 use crate::delivery::{Member, SessionRequest};
-use crate::kafka::connection::Outcome;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use crate::kafka::outcome::Outcome;
 use purlin_admin_api::tags::RECEIPT_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_acknowledge::{

@@ -9,12 +9,13 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::delivery::state::Acquired;
 use crate::delivery::{Member, PartitionId, SessionError, SessionRequest, Taken};
-use crate::kafka::budget::Lease;
-use crate::kafka::connection::Outcome;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::metrics::Metrics;
+use crate::kafka::outcome::Outcome;
 use crate::limits::FETCH_WAIT_MS_MAX;
 use purlin_admin_api::receipts::FetchMode;
+use purlin_base::env::budget::Lease;
 use purlin_base::protocol::messages::share_fetch::{
     AcquiredRecords, ShareFetchRequest, ShareFetchResponse, ShareFetchedPartition,
     ShareFetchedTopic,

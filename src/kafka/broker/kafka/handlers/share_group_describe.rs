@@ -1,7 +1,8 @@
 //! ShareGroupDescribe: share groups and their members (KIP-932).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,

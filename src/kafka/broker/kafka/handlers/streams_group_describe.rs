@@ -1,7 +1,8 @@
 //! StreamsGroupDescribe: streams groups and their members (KIP-1071).
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,

@@ -2,7 +2,8 @@
 
 use super::{common, create_topics, groups};
 use crate::kafka::audit::{self, Audited as _};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };

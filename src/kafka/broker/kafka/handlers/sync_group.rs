@@ -1,7 +1,8 @@
 //! SyncGroup: answered once the leader has assigned.
 
 use super::groups;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_coordinator::{Request, Response};
 

@@ -1,7 +1,8 @@
 //! What the handlers of the transaction APIs share.
 
 use super::common;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::read_only;
 use crate::limits::GROUP_TOPIC_WAIT_MS;
 use purlin_base::protocol::{ErrorCode, Str};

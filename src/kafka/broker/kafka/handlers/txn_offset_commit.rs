@@ -1,7 +1,8 @@
 //! TxnOffsetCommit: stores offsets that take effect with the transaction's commit marker.
 
 use super::{offset_commit, transactions};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetCommitTopicResult,
 };

@@ -1,6 +1,7 @@
 //! UnregisterBroker: takes a node out of the cluster for good.
 
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,

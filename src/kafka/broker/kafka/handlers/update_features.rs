@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::api_versions::FIXED_FEATURES;
 use crate::delivery::author;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use purlin_base::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,

@@ -1,8 +1,10 @@
 //! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Coordinators send their
 //! markers over the RPC port.
 
-use super::{common, restore};
-use crate::kafka::dispatch::{Broker, Call};
+use super::common;
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use crate::kafka::writability;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
@@ -54,7 +56,8 @@ async fn write(
     if requested.producer_id.0 < 0 || !requested.producer_epoch.is_known() {
         return ErrorCode::InvalidRequest;
     }
-    if let Err(failure) = restore::check_writable(&broker.context.metadata.image(), &name.topic) {
+    if let Err(failure) = writability::check_writable(&broker.context.metadata.image(), &name.topic)
+    {
         return failure.code;
     }
     let marker = Marker {

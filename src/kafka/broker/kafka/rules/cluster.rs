@@ -1,7 +1,7 @@
 //! Rules of cluster-wide APIs that need more than one check, or report a refusal per item.
 
 use super::{AuthDecision, message};
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use purlin_admin_api::tags::CREDENTIAL_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::alter_client_quotas::{

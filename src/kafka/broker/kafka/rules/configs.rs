@@ -1,7 +1,7 @@
 //! Rules of the config APIs. Broker configs, which include `purlin.drain`, belong to the cluster.
 
 use super::{AuthDecision, message, take_refused};
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use crate::kafka::handlers::resources::{GROUP, TOPIC};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_configs::{

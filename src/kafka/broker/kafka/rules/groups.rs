@@ -2,7 +2,7 @@
 
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use crate::kafka::handlers::find_coordinator::{BATCHED_SINCE, NO_PORT, TRANSACTION};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::consumer_group_describe::{

@@ -13,7 +13,7 @@ pub(super) mod streams;
 pub(super) mod topics;
 pub(super) mod transactions;
 
-use super::dispatch::Call;
+use super::call::Call;
 use purlin_base::protocol::{ErrorCode, Request, Str};
 
 pub(super) type Rule<R> = fn(&Call, &mut R) -> AuthDecision<<R as Request>::Response>;

@@ -3,7 +3,7 @@
 use super::groups::denies;
 use super::{AuthDecision, take_refused};
 use crate::kafka::access::Access;
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use crate::kafka::handlers::offset_commit;
 use crate::kafka::handlers::offset_fetch::{BATCHED_SINCE, GROUP_ERROR_SINCE};
 use purlin_base::protocol::ErrorCode;

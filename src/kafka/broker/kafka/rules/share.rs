@@ -4,7 +4,7 @@ use super::groups::denies;
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::audit::Audited;
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,

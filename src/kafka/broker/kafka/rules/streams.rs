@@ -3,7 +3,7 @@
 use super::groups::denies;
 use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };

@@ -1,7 +1,7 @@
 //! Rules of the APIs that name topics.
 
 use super::{AuthDecision, message, take_refused};
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use crate::kafka::handlers::delete_topics::selector;
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,

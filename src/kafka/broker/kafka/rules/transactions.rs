@@ -1,7 +1,7 @@
 //! Rules of the APIs for producer ids and transactions.
 
 use super::{AuthDecision, groups, require, take_refused};
-use crate::kafka::dispatch::Call;
+use crate::kafka::call::Call;
 use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_barred};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::add_offsets_to_txn::{

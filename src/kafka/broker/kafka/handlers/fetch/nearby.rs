@@ -11,17 +11,9 @@
 //! - A consumer that has returned to the leader stays for a while, because the leader may not know
 //!   why the follower sent it back.
 
-use crate::kafka::fetch_session::PartitionKey;
 use crate::kafka::view::View;
-use ahash::HashMap;
-use purlin_base::env::sync::Mutex;
 use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_metadata::state::Partition;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// The shortest time between two offers of a follower, for one partition on one connection.
-const OFFER_EVERY: Duration = Duration::from_secs(30);
 
 /// Whether a replica is in sync, and neither it nor its node is about to go.
 pub(super) fn is_fit(view: View<'_>, partition: &Partition, node: NodeId) -> bool {
@@ -57,33 +49,10 @@ pub(super) fn way_back(
     (agrees && leader != view.here).then_some(leader)
 }
 
-/// When one connection was last sent to another replica of each partition. Bounded by the cluster's
-/// partitions.
-#[derive(Debug, Default)]
-pub(in crate::kafka) struct Offers(Mutex<HashMap<PartitionKey, Instant>>);
-
-impl Offers {
-    pub(super) fn is_due(&self, key: &PartitionKey, now: Instant) -> bool {
-        self.0.lock().get(key).is_none_or(|made| now >= *made + OFFER_EVERY)
-    }
-
-    pub(super) fn note(&self, key: &PartitionKey, now: Instant) {
-        let mut offers = self.0.lock();
-        // Expired offers are removed only before the table grows, which costs constant time on
-        // average.
-        if offers.len() == offers.capacity() {
-            offers.retain(|_, made| now < *made + OFFER_EVERY);
-        }
-        offers.insert(key.clone(), now);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::fetch_session::TopicRef;
     use crate::kafka::testing::{Cluster, partition};
-    use purlin_base::types::PartitionIndex;
     use purlin_metadata::state::configs::ConfigResource;
     use purlin_metadata::state::{
         AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, Response,
@@ -162,18 +131,5 @@ mod tests {
         assert_eq!(named(&cluster, 1, state.leader_epoch), None, "it leads");
         cluster.fence(1);
         assert_eq!(named(&cluster, 2, state.leader_epoch), None);
-    }
-
-    #[test]
-    fn an_offer_is_repeated_only_after_a_while_and_then_forgotten() {
-        let key = |index| (TopicRef::Name("t".into()), PartitionIndex(index));
-        let offers = Offers::default();
-        let began = Instant::now();
-        offers.note(&key(0), began);
-        assert!(!offers.is_due(&key(0), began + OFFER_EVERY / 2));
-        assert!(offers.is_due(&key(1), began));
-        assert!(offers.is_due(&key(0), began + OFFER_EVERY));
-        (1..100).for_each(|index| offers.note(&key(index), began + OFFER_EVERY));
-        assert_eq!(offers.0.lock().len(), 99);
     }
 }

@@ -7,9 +7,9 @@ use ahash::HashMap;
 
 use super::Row;
 use super::read::{Limits, Reader};
-use crate::kafka::budget::Lease;
 use crate::kafka::fetch_session::{PartitionKey, Plan};
 use crate::kafka::fetch_watch::Due;
+use purlin_base::env::budget::Lease;
 
 pub(super) struct Pass<'a> {
     plan: &'a mut Plan,

@@ -13,13 +13,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::common;
 use super::{Row, nearby};
-use crate::kafka::budget::Lease;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors;
 use crate::kafka::fetch_session::{PartitionKey, TopicRef, Wanted};
 use crate::kafka::fetch_watch::{Basis, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
+use purlin_base::env::budget::Lease;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
@@ -371,7 +372,7 @@ impl Reader<'_> {
                 }
                 return Ok((only_offsets(key, offsets), None));
             }
-            // A consumer that moves over from a mirror's source may be ahead of this copy.
+            // A consumer that moves over from the upstream cluster may be ahead of this copy.
             Err(Error::OffsetOutOfRange { requested, end, .. })
                 if requested > end
                     && self
@@ -380,8 +381,7 @@ impl Reader<'_> {
                         .metadata
                         .image()
                         .state()
-                        .mirrors()
-                        .is_mirrored(partition.topic_id()) =>
+                        .has_upstream(partition.topic_id()) =>
             {
                 return Err(code(Error::OffsetNotAvailable));
             }
@@ -502,8 +502,7 @@ impl Reader<'_> {
             .metadata
             .image()
             .state()
-            .mirrors()
-            .source_epoch_end(partition_id, wanted.last_fetched_epoch);
+            .upstream_epoch_end(partition_id, wanted.last_fetched_epoch);
         let (epoch, end_offset) =
             at_source.map_or((epoch, end_offset), |end| (wanted.last_fetched_epoch, end));
         if !epoch.is_known() || end_offset == Offset::NONE {

@@ -4,7 +4,7 @@
 //! The delay ends with the leader's pause of writes or the request's timeout, at the latest.
 
 use super::{Row, TopicRows};
-use crate::kafka::dispatch::Broker;
+use crate::kafka::broker::Broker;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{LeaderEpoch, TopicPartition};
 use purlin_metadata::Handle;

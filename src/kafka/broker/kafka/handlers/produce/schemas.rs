@@ -2,7 +2,7 @@
 //!
 //! Validation fails closed: without a registry, the write gets a retriable error.
 
-use crate::kafka::dispatch::Broker;
+use crate::kafka::broker::Broker;
 use crate::kafka::errors::ProduceFailure;
 use crate::kafka::{Decoder, Rejection};
 use purlin_base::protocol::ErrorCode;

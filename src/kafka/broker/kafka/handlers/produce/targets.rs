@@ -4,12 +4,12 @@
 //! Invariant: a target is used only with the metadata and the settings that it was resolved from.
 //! A refusal is never kept, so that each one is audited.
 
-use super::TOPIC_IDS_SINCE;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors::ProduceFailure;
+use crate::kafka::handlers::common;
 use crate::kafka::handlers::recompress::Storing;
-use crate::kafka::handlers::{common, restore};
-use crate::kafka::read_only;
+use crate::kafka::{read_only, writability};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::TopicProduceData;
@@ -20,6 +20,9 @@ use purlin_metadata::state::configs::validation::Validation;
 use purlin_replication::partition::Partition;
 use purlin_security::access::{Operation, Resource};
 use std::sync::Arc;
+
+/// First version of Produce that names topics by id.
+pub(super) const TOPIC_IDS_SINCE: i16 = 13;
 
 /// Topics that a producer's connection keeps resolved. Others are resolved once per request.
 const PRODUCE_TARGETS_MAX: usize = 32;
@@ -33,7 +36,7 @@ pub(super) struct Target {
     /// The topic's id, or zero if there is no such topic.
     id: TopicId,
     partition_count: usize,
-    /// The error for every write, if a mirror or a restore keeps the topic read-only.
+    /// The error for every write, if the topic is read-only.
     refusal: Option<ProduceFailure>,
 }
 
@@ -90,7 +93,7 @@ impl Target {
             storing: Storing::of(&image.config_layers(topic, broker.context.node_id, &statics)),
             id: topic.map_or(TopicId::ZERO, |topic| topic.id),
             partition_count: topic.map_or(0, |topic| topic.partition_count()),
-            refusal: restore::check_writable(image, &name).err(),
+            refusal: writability::check_writable(image, &name).err(),
             name,
         }
     }

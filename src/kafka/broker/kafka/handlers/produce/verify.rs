@@ -5,7 +5,8 @@
 //! it, and it would hold back the last stable offset.
 
 use super::targets::Target;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::handlers::{common, transactions};
 use bytes::Bytes;

@@ -2,7 +2,8 @@
 
 use super::Refused;
 use crate::delivery::author::Author;
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
 use purlin_metadata::state::ConfigChange;
 use purlin_metadata::state::configs::share::DeadLetters;

@@ -1,8 +1,9 @@
 //! Describes and alters the configs of groups and client metrics subscriptions.
 
 use super::Refused;
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::context::Context;
-use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::request::{Refusal, Scope};
 use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
-use crate::kafka::budget::Lease;
 use crate::limits::delivery::{RETRY_MS, STORE_WAIT_MS};
 use purlin_admin_api::receipts::FetchMode;
+use purlin_base::env::budget::Lease;
 use purlin_base::env::spawn;
 use purlin_base::limits::BATCH_BYTES_MAX_DEFAULT;
 

@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use crate::delivery::state::{Ack, AckError, AckKind};
 use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
-use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits::delivery::{
     ACTIVE_RECORDS_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS,

@@ -1,0 +1,66 @@
+//! Builds large responses beside the threads that serve clients, a few at a time.
+//!
+//! Invariant: a turn is held for one poll, never across a wait.
+
+use futures::future::BoxFuture;
+use purlin_base::env::spawn;
+use purlin_base::env::turns::Turns;
+use std::future::poll_fn;
+use std::task::Poll;
+
+/// Limits the threads that build responses whose size grows with the cluster.
+#[derive(Debug)]
+pub(super) struct Builders {
+    /// Turns are shared by kind of work, so that many requests of one kind leave turns for others.
+    turns: Turns,
+}
+
+impl Builders {
+    pub(super) fn new(threads: usize) -> Self {
+        Self { turns: Turns::new(threads, threads.div_ceil(2)) }
+    }
+
+    pub(super) async fn run<T>(&self, kind: &str, work: impl FnOnce() -> T) -> T {
+        let _turn = self.turns.take(kind).await;
+        spawn::in_place(work)
+    }
+
+    /// Takes a turn for each poll of `work`.
+    pub(super) async fn drive<T>(&self, kind: &str, mut work: BoxFuture<'_, T>) -> T {
+        loop {
+            let turn = self.turns.take(kind).await;
+            let poll =
+                poll_fn(|context| Poll::Ready(spawn::in_place(|| work.as_mut().poll(context))));
+            let polled = poll.await;
+            drop(turn);
+            if let Poll::Ready(output) = polled {
+                return output;
+            }
+            // `work` has registered this task's waker, so yielding here loses no wake-up.
+            futures::pending!();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn work_needs_a_turn_to_run_but_holds_none_while_it_waits() {
+        let builders = Builders::new(2);
+        let (respond, response) = oneshot::channel::<u8>();
+        let mut waiting = builders.drive("groups", response.boxed()).boxed();
+        assert!(futures::poll!(&mut waiting).is_pending());
+        assert_eq!(builders.turns.held(), 0);
+
+        let turn = builders.turns.take("groups").await;
+        respond.send(7).unwrap();
+        assert!(futures::poll!(&mut waiting).is_pending());
+        assert_eq!(builders.run("topics", || 1).await, 1, "another kind of work passes");
+        drop(turn);
+        assert_eq!(waiting.await, Ok(7));
+    }
+}

@@ -1,0 +1,51 @@
+//! Limits how often one connection is offered a follower to read from (KIP-392).
+
+use super::fetch_session::PartitionKey;
+use ahash::HashMap;
+use purlin_base::env::sync::Mutex;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The shortest time between two offers of a follower, for one partition on one connection.
+const OFFER_EVERY: Duration = Duration::from_secs(30);
+
+/// When one connection was last sent to another replica of each partition. Bounded by the cluster's
+/// partitions.
+#[derive(Debug, Default)]
+pub(super) struct Offers(Mutex<HashMap<PartitionKey, Instant>>);
+
+impl Offers {
+    pub(super) fn is_due(&self, key: &PartitionKey, now: Instant) -> bool {
+        self.0.lock().get(key).is_none_or(|made| now >= *made + OFFER_EVERY)
+    }
+
+    pub(super) fn note(&self, key: &PartitionKey, now: Instant) {
+        let mut offers = self.0.lock();
+        // Expired offers are removed only before the table grows, which costs constant time on
+        // average.
+        if offers.len() == offers.capacity() {
+            offers.retain(|_, made| now < *made + OFFER_EVERY);
+        }
+        offers.insert(key.clone(), now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::fetch_session::TopicRef;
+    use purlin_base::types::PartitionIndex;
+
+    #[test]
+    fn an_offer_is_repeated_only_after_a_while_and_then_forgotten() {
+        let key = |index| (TopicRef::Name("t".into()), PartitionIndex(index));
+        let offers = Offers::default();
+        let began = Instant::now();
+        offers.note(&key(0), began);
+        assert!(!offers.is_due(&key(0), began + OFFER_EVERY / 2));
+        assert!(offers.is_due(&key(1), began));
+        assert!(offers.is_due(&key(0), began + OFFER_EVERY));
+        (1..100).for_each(|index| offers.note(&key(index), began + OFFER_EVERY));
+        assert_eq!(offers.0.lock().len(), 99);
+    }
+}

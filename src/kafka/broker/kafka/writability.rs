@@ -1,0 +1,23 @@
+//! Read-only topics: those whose records only a writer that keeps offsets may append, such as a
+//! restore.
+
+use super::errors::ProduceFailure;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicName;
+use purlin_metadata::Image;
+
+/// Rejects an ordinary produce to a topic that is read-only.
+pub(super) fn check_writable(image: &Image, topic: &TopicName) -> Result<(), ProduceFailure> {
+    if let Some(message) = image.state().read_only_reason(topic.as_str()) {
+        return Err(policy_violation(message));
+    }
+    if image.running_restore(topic).is_none() {
+        return Ok(());
+    }
+    let message = format!("topic '{topic}' is read-only until `purlin cluster restore` finishes");
+    Err(policy_violation(message))
+}
+
+fn policy_violation(message: String) -> ProduceFailure {
+    ProduceFailure { message: Some(message), ..ErrorCode::PolicyViolation.into() }
+}
