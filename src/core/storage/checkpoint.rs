@@ -16,8 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Recovery points: the offsets below which a log need not be scanned after a crash. Never write
-/// more than `Log::recovery_point`. After a truncation or a recovery that ended below the stored
-/// offset, write the file again before the log is appended to.
+/// more than `Durability::recovery_point`. After a truncation or a recovery that ended below the
+/// stored offset, write the file again before the log is appended to.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";

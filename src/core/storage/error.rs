@@ -215,4 +215,4 @@ pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
 
 /// A violated invariant, for `LogDir::require_order`.
 #[derive(Debug)]
-pub(super) struct Disorder(pub(super) String);
+pub(super) struct OrderViolation(pub(super) String);

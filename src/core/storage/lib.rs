@@ -13,7 +13,7 @@
 //!                               ▼
 //!         write stage (memory), or else the segment file     the log end offset moves
 //!                               │
-//!                       Log::start_flush                     under the lock
+//!                    Flushing::start_flush                   under the lock
 //!                               │
 //!                         FlushJob::run                      without the lock
 //!             ┌───── small ─────┴───── large ─────┐
@@ -22,7 +22,7 @@
 //!   many logs, the segment later                  │
 //!             └─────────────────┬─────────────────┘
 //!                               ▼
-//!                       Log::finish_flush                    the flushed offset moves
+//!                    Flushing::finish_flush                  the flushed offset moves
 //! ```
 //!
 //! # Map
@@ -101,8 +101,11 @@ pub use flush::batching::batch_flushes;
 pub use flush::{FlushJob, LoggedFlush};
 pub use integrity::offline::OfflineLogs;
 pub use integrity::repair::RepairJob;
+pub use integrity::repairer::Repairer;
 pub use local::ahead::{AheadPlan, Piece};
-pub use local::lifecycle::CheckpointJob;
+pub use local::checkpointer::{CheckpointJob, Checkpointer};
+pub use local::durability::Durability;
+pub use local::flushing::Flushing;
 pub use local::read::BatchLimit;
 pub use local::read::{Cursors, Outgoing, Part, ReadPlan, RecordStream, yield_for};
 pub use local::restore::RestoredBatches;

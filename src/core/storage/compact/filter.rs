@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// What becomes of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum BatchAction {
     /// The batch stays as it is.
     Keep,
     /// These bytes replace the batch: it has fewer records, none, or a delete horizon.
@@ -34,7 +34,7 @@ pub(super) enum Fate {
 /// A batch's fate, and the largest timestamp of the records that stay.
 #[derive(Debug)]
 pub(super) struct FilteredBatch {
-    pub(super) fate: Fate,
+    pub(super) action: BatchAction,
     pub(super) timestamp: TimestampMs,
 }
 
@@ -157,19 +157,21 @@ impl Filter {
         } else {
             self.filter_data(header, batch)
         };
-        let filtered = match filtered.fate {
-            Fate::Drop if begins_epoch => empty(header, Keeping::Placeholder),
+        let filtered = match filtered.action {
+            BatchAction::Drop if begins_epoch => empty(header, KeepReason::Placeholder),
             _ => filtered,
         };
-        let filtered = match filtered.fate {
-            Fate::Change(bytes) if bytes == batch => FilteredBatch { fate: Fate::Keep, ..filtered },
-            Fate::Change(bytes) if !fits(&bytes) => keep(header),
-            fate => FilteredBatch { fate, ..filtered },
+        let filtered = match filtered.action {
+            BatchAction::Change(bytes) if bytes == batch => {
+                FilteredBatch { action: BatchAction::Keep, ..filtered }
+            }
+            BatchAction::Change(bytes) if !fits(&bytes) => keep(header),
+            action => FilteredBatch { action, ..filtered },
         };
-        let kept = match &filtered.fate {
-            Fate::Keep => Some(header.clone()),
-            Fate::Change(bytes) => BatchHeader::parse(bytes).ok(),
-            Fate::Drop => None,
+        let kept = match &filtered.action {
+            BatchAction::Keep => Some(header.clone()),
+            BatchAction::Change(bytes) => BatchHeader::parse(bytes).ok(),
+            BatchAction::Drop => None,
         };
         // A batch keeps its delete horizon after its tombstones are gone.
         if let Some(kept) =
@@ -209,7 +211,7 @@ impl Filter {
         };
         match left {
             Some(filtered) => filtered,
-            None if remembered => empty(header, Keeping::Producer),
+            None if remembered => empty(header, KeepReason::Producer),
             None => dropped(),
         }
     }
@@ -269,7 +271,7 @@ impl Filter {
         }
         let needs_horizon = has_tombstone && !header.has_delete_horizon() && !self.is_partial;
         if kept_count == count && !needs_horizon {
-            return Ok(Some(FilteredBatch { fate: Fate::Keep, timestamp: max }));
+            return Ok(Some(FilteredBatch { action: BatchAction::Keep, timestamp: max }));
         }
         let mut changed = BatchHeader {
             record_count: i32::try_from(kept_count).unwrap_or(header.record_count),
@@ -283,7 +285,7 @@ impl Filter {
         } else {
             pack_records(&changed, &kept)?
         };
-        Ok(Some(FilteredBatch { fate: Fate::Change(bytes), timestamp: max }))
+        Ok(Some(FilteredBatch { action: BatchAction::Change(bytes), timestamp: max }))
     }
 
     fn has_expired(&self, header: &BatchHeader) -> bool {
@@ -341,7 +343,7 @@ impl Filter {
             _ if !self.has_expired(header) => keep(header),
             _ => {
                 self.has_expired_any = true;
-                if remembered { empty(header, Keeping::Producer) } else { dropped() }
+                if remembered { empty(header, KeepReason::Producer) } else { dropped() }
             }
         }
     }
@@ -351,23 +353,23 @@ impl Filter {
             .and_then(|(records, count)| self.with_horizon(header, &records, count));
         let kept = keep(header);
         match changed {
-            Ok(bytes) => FilteredBatch { fate: Fate::Change(bytes), ..kept },
+            Ok(bytes) => FilteredBatch { action: BatchAction::Change(bytes), ..kept },
             Err(_) => kept,
         }
     }
 }
 
 fn keep(header: &BatchHeader) -> FilteredBatch {
-    FilteredBatch { fate: Fate::Keep, timestamp: header.max_timestamp }
+    FilteredBatch { action: BatchAction::Keep, timestamp: header.max_timestamp }
 }
 
 fn dropped() -> FilteredBatch {
-    FilteredBatch { fate: Fate::Drop, timestamp: TimestampMs::NONE }
+    FilteredBatch { action: BatchAction::Drop, timestamp: TimestampMs::NONE }
 }
 
 /// Why a batch stays without records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keeping {
+enum KeepReason {
     /// The batch holds the state of its producer.
     Producer,
     /// The batch preserves its offsets and its leader epoch.
@@ -375,7 +377,7 @@ enum Keeping {
 }
 
 /// The batch without its records. Its offsets, its epoch and its largest timestamp stay.
-fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
+fn empty(header: &BatchHeader, reason: KeepReason) -> FilteredBatch {
     let about_producer = BatchHeader::TRANSACTIONAL_BIT | BatchHeader::CONTROL_BIT;
     let mut left = BatchHeader {
         attributes: header.attributes & (BatchHeader::LOG_APPEND_TIME_BIT | about_producer),
@@ -383,7 +385,7 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
         record_count: 0,
         ..header.clone()
     };
-    if keeping == Keeping::Placeholder {
+    if reason == KeepReason::Placeholder {
         left.attributes &= !about_producer;
         left.producer_id = ProducerId::NONE;
         left.producer_epoch = ProducerEpoch::NONE;
@@ -396,13 +398,13 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
         TimestampKind::LogAppendTime => header.max_timestamp,
     };
     match pack_records(&left, &[]) {
-        Ok(bytes) => FilteredBatch { fate: Fate::Change(bytes), timestamp },
+        Ok(bytes) => FilteredBatch { action: BatchAction::Change(bytes), timestamp },
         // Packing cannot fail without a codec and without records, and keeping the batch is safe.
-        Err(_) => FilteredBatch { fate: Fate::Keep, timestamp },
+        Err(_) => FilteredBatch { action: BatchAction::Keep, timestamp },
     }
 }
 
 /// An empty batch that keeps only the offsets and the leader epoch of `header`.
 pub(super) fn placeholder(header: &BatchHeader) -> FilteredBatch {
-    empty(header, Keeping::Placeholder)
+    empty(header, KeepReason::Placeholder)
 }

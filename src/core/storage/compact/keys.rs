@@ -88,7 +88,7 @@ impl KeyMap {
 
     /// Lifts the memory bound for one batch whose keys do not fit. Its tombstones will expire one
     /// day, so the values that they delete must be removed before that.
-    pub(super) fn lift_bound(&mut self) {
+    pub(super) fn remove_memory_limit(&mut self) {
         self.keys_max = usize::MAX;
     }
 

@@ -1,6 +1,6 @@
 //! A segment that is being written, under temporary names, to take the place of one or more.
 
-use super::filter::{Fate, FilteredBatch, placeholder};
+use super::filter::{BatchAction, FilteredBatch, placeholder};
 use super::plan::{Plan, Source};
 use crate::config::AbortedTransaction;
 use crate::directory::gap_index;
@@ -117,15 +117,15 @@ impl<'a> Output<'a> {
         batch: &[u8],
         filtered: FilteredBatch,
     ) -> Result<(), Error> {
-        match filtered.fate {
-            Fate::Keep => self.push(header, batch, filtered.timestamp),
-            Fate::Change(bytes) => {
+        match filtered.action {
+            BatchAction::Keep => self.push(header, batch, filtered.timestamp),
+            BatchAction::Change(bytes) => {
                 self.changes += 1;
                 // The batch was packed just now, so its header parses.
                 let changed = BatchHeader::parse(&bytes).unwrap_or_else(|_| header.clone());
                 self.push(&changed, &bytes, filtered.timestamp)
             }
-            Fate::Drop => {
+            BatchAction::Drop => {
                 self.changes += 1;
                 let small = batch.len() <= BatchHeader::SIZE;
                 let same = if small { batch.to_vec() } else { Vec::new() };
@@ -179,8 +179,8 @@ impl<'a> Output<'a> {
     ) -> Result<Option<Finished>, Error> {
         if let Some((header, before)) = self.dropped.take() {
             // The segment has to end where it ended.
-            let FilteredBatch { fate, timestamp } = placeholder(&header);
-            if let Fate::Change(bytes) = fate {
+            let FilteredBatch { action, timestamp } = placeholder(&header);
+            if let BatchAction::Change(bytes) = action {
                 self.changes -= u64::from(bytes == before);
                 self.push(&header, &bytes, timestamp)?;
             }

@@ -2,13 +2,17 @@
 
 use super::filter::Aborted;
 use super::{CompactionLimits, Dirtiness};
+use crate::config::LogConfig;
+use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::shared::Shared;
 use crate::error::Error;
 use crate::local::log::Log;
+use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
+use crate::state::compaction::Progress;
 use crate::state::epochs::Epochs;
-use crate::state::moves::MoveWatch;
+use crate::state::moves::{MoveWatch, Moves};
 use crate::state::producers::Producers;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
@@ -72,49 +76,18 @@ impl Plan {
 }
 
 impl Log {
-    /// Up to where the log is compacted.
+    /// Finds out what there is to compact.
     #[must_use]
-    pub fn compacted_offset(&self) -> Offset {
-        self.compacted.upto()
-    }
-
-    /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
-    pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
+    pub fn compaction(&self) -> CompactionPlanner<'_> {
+        let Self { dir, config, segments, epochs, producers, compacted, moves, .. } = self;
+        let is_corrupt = self.corrupt_ranges().first_offset().is_some();
+        CompactionPlanner { dir, config, segments, epochs, producers, compacted, moves, is_corrupt }
     }
 
     /// Restores the compacted offset from a checkpoint. It is only a hint: an impossible offset
     /// makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
         self.compacted.restore(offset, self.segments.end());
-    }
-
-    /// How much there is to compact. `None` if the topic is not compacted, or if the log has failed
-    /// or has corruption that must be repaired first.
-    ///
-    /// # Errors
-    /// Those of the disk, and [`Error::Corrupt`].
-    pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
-        if !self.config.compact || self.failure().is_some() || self.corrupt_from().is_some() {
-            return Ok(None);
-        }
-        let count = self.compactable(stable)?;
-        let first_dirty = self.compacted.first_dirty(self.segments.start());
-        let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
-        let now = self.dir.clock.now();
-        let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
-        for (segment_index, segment) in self.segments.iter().enumerate().take(count) {
-            if self.segments.end_of(segment_index) <= first_dirty {
-                found.clean_bytes += segment.size;
-                continue;
-            }
-            found.dirty_bytes += segment.size;
-            // This check costs a read, so it is skipped if the topic sets no maximum lag.
-            if self.config.compaction_lag_ms_max < i64::MAX {
-                found.is_overdue |= begun(segment, now)?.0 < overdue;
-            }
-        }
-        Ok(Some(found))
     }
 
     /// Begins another segment if the one that is written to has waited for too long, so that a log
@@ -130,15 +103,63 @@ impl Log {
         let end = self.segments.end();
         let active = self.segments.active();
         let is_due = active.size > 0
-            && (active.size >= bytes_max || now.since(begun(active, now)?).0 > roll_ms);
+            && (active.size >= bytes_max || now.since(first_record_time(active, now)?).0 > roll_ms);
         if is_due {
             self.roll(end).map_err(Error::io(&self.dir))?;
         }
         Ok(is_due)
     }
+}
+
+/// Decides which segments a round may compact. It changes nothing.
+#[derive(Debug)]
+pub struct CompactionPlanner<'a> {
+    dir: &'a LogDir,
+    config: &'a LogConfig,
+    segments: &'a Segments,
+    epochs: &'a Epochs,
+    producers: &'a Producers,
+    compacted: &'a Progress,
+    moves: &'a Moves,
+    is_corrupt: bool,
+}
+
+impl CompactionPlanner<'_> {
+    /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
+    pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
+        self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
+    }
+
+    /// How much there is to compact. `None` if the topic is not compacted, or if the log has failed
+    /// or has corruption that must be repaired first.
+    ///
+    /// # Errors
+    /// Those of the disk, and [`Error::Corrupt`].
+    pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
+        if !self.config.compact || self.dir.failure().is_some() || self.is_corrupt {
+            return Ok(None);
+        }
+        let count = self.compactable_count(stable)?;
+        let first_dirty = self.compacted.first_dirty(self.segments.start());
+        let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
+        let now = self.dir.clock.now();
+        let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
+        for (segment_index, segment) in self.segments.iter().enumerate().take(count) {
+            if self.segments.end_of(segment_index) <= first_dirty {
+                found.clean_bytes += segment.size;
+                continue;
+            }
+            found.dirty_bytes += segment.size;
+            // This check costs a read, so it is skipped if the topic sets no maximum lag.
+            if self.config.compaction_lag_ms_max < i64::MAX {
+                found.is_overdue |= first_record_time(segment, now)?.0 < overdue;
+            }
+        }
+        Ok(Some(found))
+    }
 
     /// How many segments, from the first on, may be compacted.
-    fn compactable(&self, stable: Offset) -> Result<usize, Error> {
+    fn compactable_count(&self, stable: Offset) -> Result<usize, Error> {
         // A slow clock would stamp early delete horizons, and a fast one would shorten the minimum
         // lag.
         let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
@@ -161,9 +182,9 @@ impl Log {
     }
 
     /// Plans a round; `None` when nothing is dirty.
-    pub(super) fn plan_compaction(&self, limits: &CompactionLimits) -> Result<Option<Plan>, Error> {
+    pub(super) fn plan(&self, limits: &CompactionLimits) -> Result<Option<Plan>, Error> {
         self.dir.check_failure()?;
-        let count = self.compactable(limits.stable)?;
+        let count = self.compactable_count(limits.stable)?;
         let source = |(segment_index, segment): (usize, &Segment)| Source {
             files: Arc::clone(&segment.files),
             size: segment.size,
@@ -179,7 +200,7 @@ impl Log {
         if last.end <= first_dirty {
             return Ok(None);
         }
-        let aborted = self.aborted_transactions(first.files.base, last.end)?;
+        let aborted = self.segments.aborted_transactions(first.files.base, last.end)?;
         let latest = self.dir.clock.now();
         let Some(now) = self.dir.clock.expiry_time(latest) else { return Ok(None) };
         Ok(Some(Plan {
@@ -191,7 +212,7 @@ impl Log {
             is_hint: self.compacted.is_hint(),
             is_partial: false,
             epochs: self.epochs.clone(),
-            required_epochs: self.required_epochs(),
+            required_epochs: self.segments.required_epochs(self.epochs, self.dir.has_peers),
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval_bytes: u64::from(self.config.index_interval_bytes),
             delete_retention_ms: self
@@ -208,7 +229,7 @@ impl Log {
 }
 
 /// The time of a segment's first record. A timestamp in the future must not delay compaction.
-fn begun(segment: &Segment, now: TimestampMs) -> Result<TimestampMs, Error> {
+fn first_record_time(segment: &Segment, now: TimestampMs) -> Result<TimestampMs, Error> {
     let first = segment.first_timestamp()?;
     Ok(first.filter(|time| TimestampMs::NONE < *time && *time <= now).unwrap_or(segment.created))
 }

@@ -40,7 +40,7 @@ impl Editor<'_> {
         moves: &MoveWatch,
     ) -> Result<MoveWatch, Error> {
         self.dir.check_failure()?;
-        self.settle_replaced()?;
+        self.finish_replacement()?;
         let sources = &finished.sources;
         let first = sources.first().ok_or(Error::Moved)?;
         let segment_index =
@@ -82,7 +82,7 @@ impl Editor<'_> {
         let end = sources.last().map_or(base, |source| source.end);
         let segment = Segment::replacing(self.dir, finished, created);
         if let Err(error) = indexes {
-            segment.files.distrust(&error.to_string());
+            segment.files.mark_indexes_suspect(&error.to_string());
         }
         self.segments.range(segment_index..segment_index + count).for_each(|old| old.files.close());
         self.dir
@@ -99,7 +99,7 @@ impl Editor<'_> {
     /// Renames what is left of the old segments, so that no start takes it for a part of the log.
     /// Returns the renamed files, for the caller to delete. The names of the new segment must be
     /// durable.
-    pub(super) fn set_replaced_aside(&mut self) -> Result<Vec<PathBuf>, Error> {
+    pub(super) fn rename_replaced(&mut self) -> Result<Vec<PathBuf>, Error> {
         let Some(replaced) = &self.replaced else { return Ok(Vec::new()) };
         let mut aside = Vec::new();
         for base in &replaced.covered {
@@ -133,7 +133,7 @@ impl Editor<'_> {
 
     /// Ends a replacement synchronously. It must precede a truncation, a removal or a close: files
     /// of old segments would otherwise come back, or take a new one's name.
-    pub(crate) fn settle_replaced(&mut self) -> Result<(), Error> {
+    pub(crate) fn finish_replacement(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
         let settle = || {
             self.dir.sync()?;
@@ -178,7 +178,7 @@ pub(crate) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBu
         for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::GapIndex] {
             remove(disk, &path_of(dir, base, kind))?;
         }
-        spoil_txn_index(disk, dir, base, has_markers)?;
+        invalidate_txn_index(disk, dir, base, has_markers)?;
     }
     Ok(marks)
 }
@@ -207,7 +207,7 @@ fn end_of(
 
 /// Corrupts a transaction index on purpose, if the segment has one or may need one, so that
 /// recovery rebuilds it from the markers.
-fn spoil_txn_index(
+fn invalidate_txn_index(
     disk: &dyn Disk,
     dir: &Path,
     base: Offset,

@@ -6,7 +6,6 @@ use super::output::{Finished, Output, discard};
 use super::plan::{Plan, Source};
 use super::replace::mark_path;
 use super::{CompactTarget, Compacted, CompactionLimits, Expiry};
-use crate::directory::gap_index::GapIndex;
 use crate::directory::job_memory::Queueing;
 use crate::directory::walk::{End, Extent, Item, Walker};
 use crate::error::{Error, is_full};
@@ -83,7 +82,7 @@ fn round(
     skipped: usize,
     pace: Pace<'_>,
 ) -> Result<Option<Compacted>, Error> {
-    let planned = target.with_log(|log| log.plan_compaction(limits)).ok_or(Error::Moved)?;
+    let planned = target.with_log(|log| log.compaction().plan(limits)).ok_or(Error::Moved)?;
     let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
     let mut meter = Meter { pace, bytes: 0 };
     let done = run(target, &mut plan, limits, expiry, &mut meter);
@@ -133,7 +132,8 @@ fn run(
             let base = finished.base;
             let expires = std::mem::take(&mut filter.has_expired_any)
                 .then_some(filter.tombstones_removed_below);
-            put_in_place(target, plan, finished, expires).inspect_err(|_| discard(plan, base))?;
+            install_segment(target, plan, finished, expires)
+                .inspect_err(|_| discard(plan, base))?;
         }
     }
     done.records_removed = filter.records_removed;
@@ -175,7 +175,7 @@ fn read_keys(
             upto = header.next_offset();
             if !fits {
                 // One batch alone has more keys than fit, and must not hold up all that follow.
-                keys.lift_bound();
+                keys.remove_memory_limit();
                 note_keys(plan, header, batch, &mut keys);
                 full_at = Some(upto);
                 return Ok(false);
@@ -275,7 +275,7 @@ fn each_batch(
     let extent =
         Extent { base: source.files.base, size: source.size, end: End::Sealed(source.end) };
     let mut walker = Walker::new(&*file, extent)
-        .checked(GapIndex::of(&source.files))
+        .checked(source.files.gap_index())
         .in_epochs(&plan.required_epochs);
     loop {
         if plan.is_stale() || source.files.is_removed() {
@@ -311,7 +311,7 @@ fn each_batch(
 
 /// Puts a finished segment in the place of the old ones. Recovery can complete the replacement
 /// after any step, and the directory is synced without the lock.
-fn put_in_place(
+fn install_segment(
     target: &impl CompactTarget,
     plan: &mut Plan,
     finished: Finished,
@@ -335,7 +335,7 @@ fn put_in_place(
     };
     // The new segment's names have to last before the old ones go.
     sync_names(target, plan)?;
-    let gone = target.with_log(|log| log.editor().set_replaced_aside()).ok_or(Error::Moved)??;
+    let gone = target.with_log(|log| log.editor().rename_replaced()).ok_or(Error::Moved)??;
     if !gone.is_empty() {
         sync_names(target, plan)?;
     }

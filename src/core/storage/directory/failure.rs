@@ -3,7 +3,7 @@
 //! Invariant: a failure is final, and the first one decides the reason and the remedy.
 
 use super::log_dir::LogDir;
-use crate::error::{Disorder, Error, is_descriptor_shortage, is_full};
+use crate::error::{Error, OrderViolation, is_descriptor_shortage, is_full};
 use std::{fmt, io};
 
 #[derive(Debug, Default)]
@@ -43,8 +43,11 @@ impl LogDir {
     }
 
     /// As [`Self::require`], for what the segments assert.
-    pub(crate) fn require_order<T>(&mut self, result: Result<T, Disorder>) -> Result<T, Error> {
-        result.map_err(|Disorder(what)| self.violated(&what))
+    pub(crate) fn require_order<T>(
+        &mut self,
+        result: Result<T, OrderViolation>,
+    ) -> Result<T, Error> {
+        result.map_err(|OrderViolation(what)| self.violated(&what))
     }
 
     #[cold]

@@ -12,8 +12,6 @@
 //!   that base offset unconfirmed. The scrub writes it again.
 //! - Rows are removed durably before another batch takes their position.
 
-use super::segment_files::SegmentFiles;
-use crate::file::access::FileKind;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
@@ -50,6 +48,11 @@ fn read_rows(file: &dyn DiskFile, first: u64, count: usize) -> io::Result<Vec<Ro
     Ok(rows)
 }
 
+/// Whether there is a gap before this batch, given that the previous one ended at `next`.
+pub(crate) fn follows_gap(header: &BatchHeader, next: Offset) -> bool {
+    header.base_offset != next
+}
+
 /// Finds the rows for batches that are shown to it in order.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
@@ -68,7 +71,7 @@ impl Gaps {
     ) -> impl Iterator<Item = Row> + use<> {
         let before = self.previous.replace((position, header.base_offset, header.crc));
         let due =
-            if header.base_offset == next { [None, None] } else { [before, self.previous.take()] };
+            if follows_gap(header, next) { [before, self.previous.take()] } else { [None, None] };
         due.into_iter().flatten().map(|(position, base, crc)| encode(position, base, crc))
     }
 }
@@ -85,10 +88,6 @@ pub(crate) struct GapIndex {
 impl GapIndex {
     pub(crate) fn new(file: Option<Arc<dyn DiskFile>>) -> Self {
         Self { file, ..Self::default() }
-    }
-
-    pub(crate) fn of(files: &SegmentFiles) -> Self {
-        Self::new(files.has_gap_index().then(|| files.index(FileKind::GapIndex).ok()).flatten())
     }
 
     /// Whether the batch at `position` has the right base offset; `None` if it has no row.
@@ -134,22 +133,11 @@ pub(crate) fn append(file: &dyn DiskFile, rows: &[Row]) -> io::Result<()> {
     file.write_all_at(rows.as_flattened(), length - length % ROW_BYTES as u64)
 }
 
-/// Opens a segment's gap index for [`append`], and creates it if needed.
-pub(crate) fn open(files: &SegmentFiles) -> io::Result<Arc<dyn DiskFile>> {
-    let file = files.index_for_writing(FileKind::GapIndex)?;
-    files.set_has_gap_index(true);
-    Ok(file)
-}
-
 /// Durably removes the rows from `position` on, and those after a torn or unreadable one.
-pub(crate) fn truncate(files: &SegmentFiles, position: u64) -> io::Result<()> {
-    if !files.has_gap_index() {
-        return Ok(());
-    }
-    let file = files.index_for_writing(FileKind::GapIndex)?;
-    let blocks = (0..).step_by(BLOCK_ROWS).map_while(|first| {
-        read_rows(&*file, first, BLOCK_ROWS).ok().filter(|rows| !rows.is_empty())
-    });
+pub(crate) fn truncate(file: &dyn DiskFile, position: u64) -> io::Result<()> {
+    let blocks = (0..)
+        .step_by(BLOCK_ROWS)
+        .map_while(|first| read_rows(file, first, BLOCK_ROWS).ok().filter(|rows| !rows.is_empty()));
     let mut next = 0;
     let kept = blocks
         .flatten()

@@ -37,7 +37,11 @@ impl Listing {
 }
 
 /// Whether the node has renamed a directory of this replica, to delete it or as a stray.
-pub(crate) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
+pub(crate) fn is_renamed_for_removal(
+    disk: &dyn Disk,
+    logs_dir: &Path,
+    key: Key,
+) -> Result<bool, Error> {
     let (topic_id, index) = key;
     let mark = format!(".{topic_id}");
     // A long name is shortened, and loses its partition number.

@@ -3,6 +3,7 @@
 use super::failure::Failure;
 use super::job_memory::JobMemory;
 use super::shared::Shared;
+use super::wal::{Member, Wal};
 use crate::durability::offsets::{Durable, Key};
 use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
@@ -44,6 +45,12 @@ impl LogDir {
 
     pub(crate) fn has_full_layout(&self) -> bool {
         self.shared.has_full_layout()
+    }
+
+    /// The write-ahead log, if the log that has this `member` may use it.
+    pub(crate) fn wal_for(&self, member: Option<&Arc<Member>>) -> Option<&Arc<Wal>> {
+        let is_enabled = member.is_some() && self.has_full_layout();
+        self.shared.wal.get().filter(|_| is_enabled)
     }
 
     /// Links the log's idempotency keys to the node's index.

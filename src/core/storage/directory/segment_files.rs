@@ -1,5 +1,6 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
 
+use super::gap_index::{self, GapIndex};
 use super::log_dir::LogDir;
 use super::shared::Shared;
 use super::stage::StagedFile;
@@ -191,8 +192,8 @@ impl SegmentFiles {
     }
 
     /// Whether `bytes` of disk blocks may be allocated ahead of the writes.
-    pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
-        self.shared.space.can_set_aside(bytes)
+    pub(crate) fn can_preallocate(&self, bytes: u64) -> bool {
+        self.shared.space.can_preallocate(bytes)
     }
 
     pub(crate) fn has_ample_space(&self) -> bool {
@@ -256,6 +257,27 @@ impl SegmentFiles {
         self.has_gap_index.load(Ordering::Relaxed)
     }
 
+    /// The gap index for look-ups. It has no rows if the file is missing or cannot be opened.
+    pub(crate) fn gap_index(&self) -> GapIndex {
+        GapIndex::new(self.has_gap_index().then(|| self.index(FileKind::GapIndex).ok()).flatten())
+    }
+
+    /// Opens the gap index for [`gap_index::append`], and creates it if needed.
+    pub(crate) fn open_gap_index(&self) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.index_for_writing(FileKind::GapIndex)?;
+        self.set_has_gap_index(true);
+        Ok(file)
+    }
+
+    /// Durably removes the gap index's rows from `position` on.
+    pub(crate) fn truncate_gap_index(&self, position: u64) -> io::Result<()> {
+        if !self.has_gap_index() {
+            return Ok(());
+        }
+        let file = self.index_for_writing(FileKind::GapIndex)?;
+        gap_index::truncate(&*file, position)
+    }
+
     pub(crate) fn set_has_gap_index(&self, exists: bool) {
         self.has_gap_index.store(exists, Ordering::Relaxed);
     }
@@ -295,7 +317,7 @@ impl SegmentFiles {
     }
 
     /// Notes that the indexes contradict the log; they are rebuilt when there is time.
-    pub(crate) fn distrust(&self, why: &str) {
+    pub(crate) fn mark_indexes_suspect(&self, why: &str) {
         if !self.suspect.swap(true, Ordering::Relaxed) {
             let path = self.path(FileKind::Log);
             purlin_base::warn!(path = %path.display(), why, "an index is unusable; reading without it");

@@ -144,7 +144,7 @@ impl Space {
 
     /// Whether there is so much free space that `bytes` can be reserved. The space is then checked
     /// before the next append, because the disk counts them as used.
-    pub(crate) fn can_set_aside(&self, bytes: u64) -> bool {
+    pub(crate) fn can_preallocate(&self, bytes: u64) -> bool {
         // The margin keeps the unused blocks of many logs from making the disk count as full.
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);

@@ -7,7 +7,7 @@ use super::gap_index::GapIndex;
 use crate::batch::placeholder::is_placeholder;
 use crate::batch::scan::Scanner;
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::state::epochs::{is_foreign, vouches};
+use crate::state::epochs::{is_foreign, successor_confirms_epoch};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::STORED_BATCH_BYTES_MAX;
 use purlin_base::protocol::records::BatchHeader;
@@ -249,7 +249,7 @@ impl<'a> Walker<'a> {
     fn is_in_place(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
         if is_foreign(self.epochs, header) {
             let successor = self.header(position + header.total_bytes() as u64)?;
-            if !vouches(self.epochs, successor) {
+            if !successor_confirms_epoch(self.epochs, successor) {
                 return Ok(false);
             }
         }

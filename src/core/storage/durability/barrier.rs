@@ -5,25 +5,28 @@ use purlin_base::env::sync::{Condvar, Mutex};
 use std::sync::Arc;
 
 struct Barrier {
-    seats: usize,
+    participants: usize,
     absent: Mutex<usize>,
     complete: Condvar,
 }
 
-/// One thread's membership of a barrier. A dropped seat counts as arrived.
-pub(crate) struct Seat(Arc<Barrier>);
+/// One thread's membership of a barrier. A dropped participant counts as arrived.
+pub(crate) struct Participant(Arc<Barrier>);
 
-impl Seat {
-    /// Creates a barrier for `count` threads, and returns their seats.
-    pub(crate) fn row(count: usize) -> impl Iterator<Item = Self> {
-        let barrier =
-            Arc::new(Barrier { seats: count, absent: Mutex::new(count), complete: Condvar::new() });
+impl Participant {
+    /// Creates a barrier for `count` threads, and returns their participants.
+    pub(crate) fn group(count: usize) -> impl Iterator<Item = Self> {
+        let barrier = Arc::new(Barrier {
+            participants: count,
+            absent: Mutex::new(count),
+            complete: Condvar::new(),
+        });
         std::iter::repeat_n(barrier, count).map(Self)
     }
 
-    /// Whether the barrier has no other seat.
+    /// Whether the barrier has no other participant.
     pub(crate) fn is_alone(&self) -> bool {
-        self.0.seats == 1
+        self.0.participants == 1
     }
 
     pub(crate) fn wait(self) {
@@ -34,7 +37,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Participant {
     fn drop(&mut self) {
         let mut absent = self.0.absent.lock();
         *absent -= 1;

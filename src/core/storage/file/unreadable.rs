@@ -47,18 +47,23 @@ pub(crate) struct BadBlocks {
     path: PathBuf,
     errors: Arc<ReadErrors>,
     ranges: Mutex<Vec<Range<u64>>>,
-    /// Whether a range was added since [`Self::take_news`].
-    has_news: AtomicBool,
+    /// Whether a range was added since [`Self::take_new_ranges`].
+    has_new_ranges: AtomicBool,
 }
 
 impl BadBlocks {
     pub(crate) fn new(path: PathBuf, errors: Arc<ReadErrors>) -> Arc<Self> {
-        Arc::new(Self { path, errors, ranges: Mutex::default(), has_news: AtomicBool::new(false) })
+        Arc::new(Self {
+            path,
+            errors,
+            ranges: Mutex::default(),
+            has_new_ranges: AtomicBool::new(false),
+        })
     }
 
     /// A read-only view of `file` that records its bad blocks here.
     pub(crate) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(ReadOnly(Tolerant { file: Some(file), bad: Arc::clone(self) }))
+        Arc::new(ReadOnly(BadBlockMask { file: Some(file), bad: Arc::clone(self) }))
     }
 
     /// As [`Self::around`]. If the device failed the open, every block is bad.
@@ -68,7 +73,7 @@ impl BadBlocks {
     ) -> io::Result<Arc<dyn DiskFile>> {
         match opened {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
-                Ok(Arc::new(ReadOnly(Tolerant { file: None, bad: Arc::clone(self) })))
+                Ok(Arc::new(ReadOnly(BadBlockMask { file: None, bad: Arc::clone(self) })))
             }
             opened => Ok(self.around(opened?)),
         }
@@ -93,13 +98,13 @@ impl BadBlocks {
         })
     }
 
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_news.load(Ordering::Relaxed)
+    pub(crate) fn has_new_ranges(&self) -> bool {
+        self.has_new_ranges.load(Ordering::Relaxed)
     }
 
     /// Returns whether a bad range was added since the last call.
-    pub(crate) fn take_news(&self) -> bool {
-        self.has_news.swap(false, Ordering::Relaxed)
+    pub(crate) fn take_new_ranges(&self) -> bool {
+        self.has_new_ranges.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn clear(&self) {
@@ -119,19 +124,19 @@ impl BadBlocks {
             }
             None => ranges.push(bytes),
         }
-        self.has_news.store(true, Ordering::Relaxed);
+        self.has_new_ranges.store(true, Ordering::Relaxed);
     }
 }
 
 /// A view of a file in which unreadable blocks read as `0xff` instead of failing.
 #[derive(Debug)]
-struct Tolerant {
+struct BadBlockMask {
     /// `None` if it could not be opened.
     file: Option<Arc<dyn DiskFile>>,
     bad: Arc<BadBlocks>,
 }
 
-impl Tolerant {
+impl BadBlockMask {
     fn file(&self) -> io::Result<&dyn DiskFile> {
         self.file.as_deref().ok_or_else(|| rustix::io::Errno::IO.into())
     }
@@ -163,7 +168,7 @@ fn is_bad_block(error: &io::Error) -> bool {
     !is_shortage(error) && error.kind() != io::ErrorKind::NotFound
 }
 
-impl View for Tolerant {
+impl View for BadBlockMask {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.file().and_then(|file| file.read_at(buffer, position)) {
             Err(error) if is_bad_block(&error) => {

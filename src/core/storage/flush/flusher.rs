@@ -24,9 +24,9 @@ use std::{fmt, io};
 
 /// A log that can be flushed. The methods take the log's lock themselves.
 pub trait FlushTarget: Send + Sync {
-    /// Takes the lock, and calls [`crate::Log::start_flush`].
+    /// Takes the lock, and calls [`crate::Flushing::start_flush`].
     fn start_flush(&self) -> Option<FlushJob>;
-    /// Takes the lock, calls [`crate::Log::finish_flush`], and wakes the waiters.
+    /// Takes the lock, calls [`crate::Flushing::finish_flush`], and wakes the waiters.
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>);
 
     /// As [`Self::start_flush`], without waiting, for a flush that the write-ahead log can take.
@@ -307,7 +307,7 @@ impl Flusher {
         let requested = take(&mut queue.requested).into_iter();
         queue
             .streams
-            .impose(requested.map(|request| (identity(&request.1), request)), Duration::ZERO);
+            .force_group(requested.map(|request| (identity(&request.1), request)), Duration::ZERO);
         loop {
             match queue.streams.next(Duration::ZERO) {
                 Next::Flush(turn) => work.flush_stream(queue, turn),
@@ -426,10 +426,11 @@ impl Work {
         mut queue: MutexGuard<'_, Queue>,
         turn: Turn<(RunningInstant, Target)>,
     ) {
-        let Turn { log: (_, target), group, seat } = turn;
+        let Turn { log: (_, target), group, participant } = turn;
         queue.set(&target, Phase::Running);
         self.unlock(queue);
-        let sync = || target.start_segment_flush().map(|job| (job.run_with(Some(seat)), job));
+        let sync =
+            || target.start_segment_flush().map(|job| (job.run_with(Some(participant)), job));
         let synced = guarded(sync).flatten();
         let mut bytes = synced.as_ref().map_or(0, |(_, job)| job.bytes);
         let mut queue = self.queue.lock();
@@ -594,7 +595,7 @@ impl Work {
     fn sync(&self, target: Target, job: FlushJob) -> Target {
         guarded(|| {
             let result = job.run();
-            self.queue.lock().streams.note_lone(job.bytes);
+            self.queue.lock().streams.note_ungrouped_flush(job.bytes);
             self.announce(|| target.finish_flush(job, result));
         });
         target

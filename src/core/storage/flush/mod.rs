@@ -1,7 +1,7 @@
 //! Group commit: one sync serves all that was appended before it began.
 //!
-//! [`super::Log::start_flush`] collects, under the log's lock, what has to be synced;
-//! [`FlushJob::run`] syncs without the lock; [`super::Log::finish_flush`] moves the flushed
+//! [`super::Flushing::start_flush`] collects, under the log's lock, what has to be synced;
+//! [`FlushJob::run`] syncs without the lock; [`super::Flushing::finish_flush`] moves the flushed
 //! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
 //! the node's write-ahead log instead of syncing the segment, unless it is a stream's.
 //!
@@ -20,7 +20,7 @@ pub use super::flush::flusher::{FlushTarget, Flusher};
 
 use super::directory::shared::Shared;
 use super::directory::wal::{Entry, Member};
-use super::durability::barrier::Seat;
+use super::durability::barrier::Participant;
 use super::durability::epoch_starts::EpochStarts;
 use super::durability::offsets::{Durable, Key};
 use super::error::Error;
@@ -59,7 +59,8 @@ pub(super) struct SmallFlush {
     pub(super) durable: Option<DurableUpdate>,
 }
 
-/// A small flush that is durable and in `durable-offsets`, for [`super::Log::finish_logged_flush`].
+/// A small flush that is durable and in `durable-offsets`, for
+/// [`super::Flushing::finish_logged_flush`].
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedFlush {
     pub(super) upto: Offset,
@@ -97,8 +98,9 @@ impl FlushJob {
         self.run_with(None)
     }
 
-    /// As [`Self::run`]. With a `seat`, the sync starts together with the others at that barrier.
-    pub(super) fn run_with(&self, seat: Option<Seat>) -> io::Result<()> {
+    /// As [`Self::run`]. With a `participant`, the sync starts together with the others at that
+    /// barrier.
+    pub(super) fn run_with(&self, participant: Option<Participant>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(SmallFlush { entry, .. }) = self.small.as_deref()
             && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
@@ -106,7 +108,7 @@ impl FlushJob {
             return Ok(());
         }
         match &self.member {
-            Some(member) => member.sync_with(&self.files, seat)?,
+            Some(member) => member.sync_with(&self.files, participant)?,
             None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
         self.dir.as_deref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))

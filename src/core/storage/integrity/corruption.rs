@@ -11,12 +11,14 @@ use crate::file::access;
 use crate::local::log::Log;
 use crate::segments::ledger::{CorruptRange, CorruptionKind, Ledger};
 use crate::segments::list::Segments;
+use crate::segments::segment::Segment;
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 /// An empty file: the log's contents are wrong, although their checksums may be right.
 const COPY_AFRESH: &str = "copy-afresh";
@@ -24,8 +26,9 @@ const COPY_AFRESH: &str = "copy-afresh";
 /// The ledger's ranges, limited to the offsets that the log has now.
 #[derive(Debug, Clone, Copy)]
 pub struct CorruptRanges<'a> {
-    segments: &'a Segments,
-    ledger: &'a Ledger,
+    pub(super) dir: &'a LogDir,
+    pub(super) segments: &'a Segments,
+    pub(super) ledger: &'a Ledger,
 }
 
 impl CorruptRanges<'_> {
@@ -81,6 +84,36 @@ impl CorruptRanges<'_> {
         from >= offsets.end
     }
 
+    /// The first offset of the first batch that is known to be corrupt.
+    #[must_use]
+    #[inline]
+    pub fn first_offset(self) -> Option<Offset> {
+        let first_hole = self.holes().next().map(|hole| hole.from);
+        first_hole.into_iter().chain(self.ledger.reported()).min()
+    }
+
+    /// Whether the log has neither corruption nor a missing tail.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.first_offset().is_none() && self.missing_tail().is_none()
+    }
+
+    /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
+    pub fn needs_repair(self) -> bool {
+        let is_suspect = |segment: &Segment| {
+            segment.files.is_txn_index_suspect()
+                || segment.files.bad_blocks.has_new_ranges()
+                || segment.files.needs_scrub.load(Ordering::Relaxed)
+        };
+        self.first_offset().is_some() || self.segments.iter().any(is_suspect)
+    }
+
+    /// Whether [`CorruptionMarks::require_fresh_copy`] was called on the present contents.
+    pub fn needs_fresh_copy(self) -> bool {
+        self.ledger.reported().is_some()
+            && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
+    }
+
     pub(crate) fn missing_tail(self) -> Option<CorruptRange> {
         let missing = self.ledger.missing().filter(|missing| missing.upto > self.segments.end())?;
         Some(CorruptRange { from: self.segments.end(), ..missing })
@@ -92,35 +125,12 @@ impl Log {
     #[must_use]
     #[inline]
     pub fn corrupt_ranges(&self) -> CorruptRanges<'_> {
-        CorruptRanges { segments: &self.segments, ledger: &self.corruption }
+        CorruptRanges { dir: &self.dir, segments: &self.segments, ledger: &self.corruption }
     }
 
-    /// The first offset of the first batch that is known to be corrupt.
-    #[must_use]
-    #[inline]
-    pub fn corrupt_from(&self) -> Option<Offset> {
-        let first_hole = self.corrupt_ranges().holes().next().map(|hole| hole.from);
-        first_hole.into_iter().chain(self.corruption.reported()).min()
-    }
-
-    /// Records durably that the batch at `offset` is corrupt.
-    ///
-    /// # Errors
-    /// Those of the disk; it is remembered in memory all the same.
-    pub fn mark_corrupt(&mut self, offset: Offset) -> Result<(), Error> {
-        if !self.corruption.knows(offset) {
-            self.corruption.report(offset.max(self.segments.start()));
-        }
-        self.corruption.save(&self.dir)
-    }
-
-    /// Forgets the missing tail: the leader has committed nothing that this log lacks.
-    pub fn forget_missing_tail(&mut self) -> Result<(), Error> {
-        if self.corruption.forget_missing() {
-            spawn::in_place(|| self.corruption.save(&self.dir))
-        } else {
-            Ok(())
-        }
+    /// Records corruption and missing offsets that the caller has found.
+    pub fn corruption_marks(&mut self) -> CorruptionMarks<'_> {
+        CorruptionMarks { dir: &self.dir, segments: &self.segments, ledger: &mut self.corruption }
     }
 
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
@@ -130,7 +140,7 @@ impl Log {
             return Ok(());
         };
         if kind == CorruptionKind::Suspect {
-            return self.forget_missing_tail();
+            return self.corruption_marks().forget_missing_tail();
         }
         self.dir.quarantine(from..upto, Reason::Lost, &[])?;
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, "records are lost; their offsets are skipped");
@@ -145,12 +155,6 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the log has neither corruption nor a missing tail.
-    #[inline]
-    pub fn is_whole(&self) -> bool {
-        self.corrupt_from().is_none() && self.corrupt_ranges().missing_tail().is_none()
-    }
-
     /// Whether nothing is left of any earlier contents, other than producers' sequences.
     pub fn is_pristine(&self) -> bool {
         self.segments.start() == self.segments.end()
@@ -158,11 +162,32 @@ impl Log {
             && self.producers.last_stable_offset(self.segments.end()) == self.segments.end()
             && !self.producers.shows_markers()
     }
+}
+
+/// Changes what the ledger records, but no batch.
+#[derive(Debug)]
+pub struct CorruptionMarks<'a> {
+    dir: &'a LogDir,
+    segments: &'a Segments,
+    ledger: &'a mut Ledger,
+}
+
+impl CorruptionMarks<'_> {
+    /// Records durably that the batch at `offset` is corrupt.
+    ///
+    /// # Errors
+    /// Those of the disk; it is remembered in memory all the same.
+    pub fn mark_corrupt(&mut self, offset: Offset) -> Result<(), Error> {
+        if !self.ledger.knows(offset) {
+            self.ledger.report(offset.max(self.segments.start()));
+        }
+        self.ledger.save(self.dir)
+    }
 
     /// Records that the offsets up to `upto` were committed, and that this log lacks them.
     pub fn note_missing(&mut self, upto: Offset) {
         if self.segments.end() < upto {
-            self.corruption.add_missing(CorruptRange {
+            self.ledger.add_missing(CorruptRange {
                 from: self.segments.end(),
                 upto,
                 kind: CorruptionKind::Corrupt,
@@ -170,18 +195,21 @@ impl Log {
         }
     }
 
+    /// Forgets the missing tail: the leader has committed nothing that this log lacks.
+    pub fn forget_missing_tail(&mut self) -> Result<(), Error> {
+        if self.ledger.forget_missing() {
+            spawn::in_place(|| self.ledger.save(self.dir))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Marks the whole log as corrupt, so that no scrub or restart takes it for intact again.
-    pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
+    pub fn require_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_corrupt(self.segments.start());
         let path = self.dir.join(COPY_AFRESH);
         access::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         marked
-    }
-
-    /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
-    pub fn owes_fresh_copy(&self) -> bool {
-        self.corruption.reported().is_some()
-            && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
     }
 }
 
@@ -226,10 +254,10 @@ mod tests {
             let epoch = LeaderEpoch(0);
             log.append_as_leader(builder.build(), epoch, Origin::Client).expect("appended");
         }
-        assert_eq!(log.corrupt_from(), None);
-        log.mark_corrupt(Offset(2)).expect("written");
-        log.mark_corrupt(Offset(1)).expect("written");
-        log.mark_corrupt(Offset(2)).expect("nothing to do");
+        assert_eq!(log.corrupt_ranges().first_offset(), None);
+        log.corruption_marks().mark_corrupt(Offset(2)).expect("written");
+        log.corruption_marks().mark_corrupt(Offset(1)).expect("written");
+        log.corruption_marks().mark_corrupt(Offset(2)).expect("nothing to do");
         let path = Path::new("/d/t-0/damaged-from");
         let file = disk.open(path, OpenMode::Read).expect("there");
         let mut text = [0; 16];
@@ -237,11 +265,11 @@ mod tests {
         assert_eq!(&text[..read], b"0\n1\n1\n");
         log.close().expect("closed");
         let mut log = open(&disk);
-        assert_eq!(log.corrupt_from(), Some(Offset(1)));
+        assert_eq!(log.corrupt_ranges().first_offset(), Some(Offset(1)));
         log.truncate_to(Offset(2)).expect("cut");
-        assert_eq!(log.corrupt_from(), Some(Offset(1)), "still there");
+        assert_eq!(log.corrupt_ranges().first_offset(), Some(Offset(1)), "still there");
         log.truncate_to(Offset(1)).expect("cut");
-        assert_eq!(log.corrupt_from(), None);
+        assert_eq!(log.corrupt_ranges().first_offset(), None);
         assert!(!disk.exists(path).expect("looked"));
         // A malformed file shows that there was corruption, but not where.
         let file = disk.open(path, OpenMode::CreateOrTruncate).expect("made");
@@ -249,7 +277,7 @@ mod tests {
         file.sync_data().expect("synced");
         log.close().expect("closed");
         let mut log = open(&disk);
-        assert_eq!(log.corrupt_from(), Some(Offset(0)));
+        assert_eq!(log.corrupt_ranges().first_offset(), Some(Offset(0)));
         log.reset_to(Offset(5)).expect("reset");
         assert!(!disk.exists(path).expect("looked"));
     }

@@ -7,5 +7,6 @@ pub(crate) mod corruption;
 pub(crate) mod index_check;
 pub(crate) mod offline;
 pub(crate) mod repair;
+pub(crate) mod repairer;
 pub(crate) mod scrub;
 pub(crate) mod txn_rebuild;

@@ -3,7 +3,7 @@
 use crate::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use crate::config::LogConfig;
 use crate::directory::gap_index::GapIndex;
-use crate::directory::listing::{Listing, is_set_aside};
+use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::shared::Shared;
 use crate::directory::wal::{self, Contents, Overlay, WalBounds};
 use crate::directory::walk::{Extent, Jumps};
@@ -107,7 +107,7 @@ impl OfflineLogs {
                 continue;
             }
             let name = topics.get(&key.0).map(|topic| TopicPartition::new(topic.clone(), key.1));
-            if is_set_aside(&*self.disk, &self.dir, key)? {
+            if is_renamed_for_removal(&*self.disk, &self.dir, key)? {
                 checkpointed.retain(|one, _| one.partition != key.1);
             } else if let Some(name) = name {
                 checkpointed.remove(&name);
@@ -300,25 +300,14 @@ impl Inspection {
 }
 
 impl Log {
-    pub(crate) fn scrub_all(&mut self) -> Result<(), Error> {
-        let mut next = Some(self.segments.start());
-        while let Some(offset) = next {
-            let mut job = self.start_scrub(offset);
-            job.run(&mut |_| true)?;
-            self.finish_scrub(&job)?;
-            next = job.next();
-        }
-        Ok(())
-    }
-
     /// Verifies every segment, and gives up all corrupt ranges: readers skip them from now on.
     pub(crate) fn accept_losses(&mut self) -> Result<(), Error> {
-        self.scrub_all()?;
+        self.repairer().scrub_all()?;
         for hole in self.corrupt_ranges().holes().collect::<Vec<_>>() {
-            self.skip_hole(hole.from, true)?;
+            self.repairer().skip_hole(hole.from, true)?;
         }
         self.skip_missing_tail(self.epochs.latest().unwrap_or(LeaderEpoch::NONE))?;
-        self.flush_now()?;
+        self.flushing().flush_now()?;
         self.editor().settle_corruption()
     }
 }

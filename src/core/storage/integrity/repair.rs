@@ -4,15 +4,14 @@
 //! renamed over the original. A crash leaves either version. Only the bytes that were appended
 //! during the copy are copied under the log's lock.
 
+use super::repairer::Repairer;
 use crate::batch::placeholder::filler;
-use crate::directory::gap_index;
 use crate::directory::quarantine::Reason;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, Hole, Item, Walker};
 use crate::durability::offsets::Durable;
 use crate::error::Error;
 use crate::file::access::{FileKind, copy_range};
-use crate::local::log::Log;
 use crate::segments::editor::Editor;
 use crate::segments::segment::{Indexed, Segment};
 use crate::state::moves::MoveWatch;
@@ -146,7 +145,7 @@ impl RepairJob {
     }
 }
 
-impl Log {
+impl Repairer<'_> {
     /// Begins to repair the hole that holds `offset`.
     ///
     /// # Errors
@@ -154,7 +153,7 @@ impl Log {
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.dir.check_failure()?;
         let segment_index = self.segments.index_of(offset);
-        match self.segments.item_at(segment_index, offset, &self.corruption)? {
+        match self.segments.item_at(segment_index, offset, self.corruption)? {
             Some(Item::Hole(hole)) if self.segments.is_isolated(segment_index, &hole) => {
                 self.repair_job(segment_index, hole)
             }
@@ -169,8 +168,8 @@ impl Log {
         let source = Arc::clone(&self.segments[segment_index].files);
         let extent = self.segments.extent(segment_index);
         let disk = Arc::clone(&self.dir.disk);
-        if disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
-            return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
+        if disk.space(self.dir).map_err(Error::io(self.dir))?.available_bytes < extent.size {
+            return Err(Error::io(self.dir)(io::ErrorKind::StorageFull.into()));
         }
         let path = self.dir.join(format!("repair-{}.tmp", self.dir.shared.next_segment_id()));
         let from = self.segments.start().clamp(hole.offsets.start, hole.offsets.end);
@@ -205,7 +204,7 @@ impl Log {
         let must_rebuild =
             job.has_transactions || self.txn_basis.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
-            self.derived().owe_rebuild(segment_index)?;
+            self.derived().mark_for_rebuild(segment_index)?;
         }
         let has_new_epochs =
             job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch));
@@ -235,7 +234,7 @@ impl Log {
         }
         self.dir.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
         purlin_base::info!(dir = %self.dir.display(), %from, upto = %job.wanted.start, "repaired a corrupt range");
-        self.corruption.save(&self.dir)
+        self.corruption.save(self.dir)
     }
 
     /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
@@ -252,7 +251,7 @@ impl Log {
         if self.producers.is_undecided() {
             self.derived().rebuild_producers()?;
         }
-        self.corruption.save(&self.dir)
+        self.corruption.save(self.dir)
     }
 
     /// Writes a segment back from its open handle, after its file was deleted or replaced.
@@ -276,7 +275,7 @@ impl Editor<'_> {
             written <= upto,
             format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
         )?;
-        self.settle_replaced()?;
+        self.finish_replacement()?;
         // The job may have opened the file before the first of these appends.
         job.source.write_staged().map_err(Error::io(&job.source.path(FileKind::Log)))?;
         let appended = job.extent.size..self.segments[segment_index].size;
@@ -293,7 +292,7 @@ impl Editor<'_> {
         }
         let path = job.source.path(FileKind::Log);
         // Positions change from here on. The scrub writes their rows again.
-        gap_index::truncate(&job.source, job.hole.bytes.start).map_err(Error::io(&path))?;
+        job.source.truncate_gap_index(job.hole.bytes.start).map_err(Error::io(&path))?;
         self.dir.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let files = SegmentFiles::new(self.dir, job.extent.base);
         files.pin(Arc::clone(&job.output));
@@ -307,7 +306,7 @@ impl Editor<'_> {
         segment.files.needs_scrub.store(needs_scrub, Ordering::Relaxed);
         segment.files.set_has_gap_index(job.source.has_gap_index());
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
-            segment.files.distrust(&error.to_string());
+            segment.files.mark_indexes_suspect(&error.to_string());
         }
         self.dir.require_order(self.segments.replace(segment_index..segment_index + 1, segment))?;
         // The peer may have compacted aborted records away, and the rebuilt index then forgets

@@ -4,16 +4,16 @@
 //! It reads without the log's lock, so its result counts only if the segment is unchanged.
 
 use super::index_check::IndexCheck;
+use super::repairer::Repairer;
 use crate::batch::placeholder::placeholder;
 use crate::batch::scan::is_zero_filled;
-use crate::directory::gap_index::{self, GapIndex, Gaps};
+use crate::directory::gap_index::{self, Gaps};
 use crate::directory::quarantine::Reason;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
 use crate::error::Error;
 use crate::file::access::FileKind;
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::local::log::Log;
 use crate::local::txn_index;
 use crate::segments::editor::Editor;
 use crate::segments::ledger::Ledger;
@@ -58,7 +58,7 @@ impl NewGapIndex {
     fn write(&self, files: &SegmentFiles, log: &dyn DiskFile, extent: Extent) -> io::Result<bool> {
         let mut writer =
             gap_index::Writer::new(Arc::clone(&self.disk), self.path.clone(), extent.base);
-        let mut walker = Walker::new(log, extent).checked(GapIndex::of(files));
+        let mut walker = Walker::new(log, extent).checked(files.gap_index());
         while let Some(item) = walker.step()? {
             let Item::Batch { position, header } = item else { return Ok(false) };
             writer.add(position, &header)?;
@@ -108,10 +108,10 @@ impl ScrubJob {
             self.file = FileState::Unlinked;
         }
         let mut walker = Walker::new(&*file, self.extent)
-            .checked(GapIndex::of(&self.files))
+            .checked(self.files.gap_index())
             .in_epochs(&self.epochs);
         let mut gaps = Gaps::default();
-        let mut rows = GapIndex::of(&self.files);
+        let mut rows = self.files.gap_index();
         let mut next = self.extent.base;
         let mut lacks_rows = false;
         let mut indexes = IndexCheck::load(&self.files, self.extent);
@@ -147,22 +147,24 @@ impl ScrubJob {
             }
         }
         if Mutant::ScrubReadErrorIgnored.is_active() {
-            self.files.bad_blocks.take_news();
+            self.files.bad_blocks.take_new_ranges();
             self.files.bad_blocks.check().map_err(Error::io(&path))?;
         }
         Ok(())
     }
 }
 
-impl Log {
-    /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
-    pub fn needs_repair(&self) -> bool {
-        let is_suspect = |segment: &Segment| {
-            segment.files.is_txn_index_suspect()
-                || segment.files.bad_blocks.has_news()
-                || segment.files.needs_scrub.load(Ordering::Relaxed)
-        };
-        self.corrupt_from().is_some() || self.segments.iter().any(is_suspect)
+impl Repairer<'_> {
+    /// Verifies every segment, and blocks until that is done.
+    pub(crate) fn scrub_all(&mut self) -> Result<(), Error> {
+        let mut next = Some(self.segments.start());
+        while let Some(offset) = next {
+            let mut job = self.start_scrub(offset);
+            job.run(&mut |_| true)?;
+            self.finish_scrub(&job)?;
+            next = job.next();
+        }
+        Ok(())
     }
 
     /// Prepares to verify the segment that holds `offset`.
@@ -171,7 +173,7 @@ impl Log {
         ScrubJob {
             files: Arc::clone(&self.segments[segment_index].files),
             extent: self.segments.extent(segment_index),
-            epochs: self.required_epochs(),
+            epochs: self.segments.required_epochs(self.epochs, self.dir.has_peers),
             moves: self.moves.watch(),
             reported: self
                 .corruption
@@ -200,7 +202,7 @@ impl Log {
         self.dir.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
         if job.file != FileState::Present {
             // The whole directory may be gone.
-            self.dir.disk.create_dir_all(&self.dir).map_err(Error::io(&self.dir))?;
+            self.dir.disk.create_dir_all(self.dir).map_err(Error::io(self.dir))?;
             if let Some(parent) = self.dir.parent() {
                 self.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
             }
@@ -220,7 +222,7 @@ impl Log {
         for hole in &job.holes {
             if !hole.offsets.is_empty() {
                 if hole.has_placeholder {
-                    self.corruption.meet_placeholder(&hole.offsets, self.segments.start());
+                    self.corruption.note_placeholder(&hole.offsets, self.segments.start());
                 }
                 self.editor().isolate(base, hole, Reason::Corrupt)?;
             } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
@@ -255,8 +257,8 @@ impl Log {
             self.dir.sync()?;
         }
         if has_healed || job.has_wrong_index {
-            segment.files.distrust("it does not match the batches");
-            self.segments.repair_indexes(&self.config)?;
+            segment.files.mark_indexes_suspect("it does not match the batches");
+            self.segments.repair_indexes(self.config)?;
         }
         let segment = &self.segments[segment_index];
         let path = segment.files.path(FileKind::TxnIndex);
@@ -270,7 +272,7 @@ impl Log {
             if self.txn_basis.was_replayed_below(self.segments.end_of(segment_index))
                 || self.txn_basis.has_checksums()
             {
-                self.derived().owe_rebuild(segment_index)?;
+                self.derived().mark_for_rebuild(segment_index)?;
                 let rebuilt =
                     self.derived().rebuild_producers_and_aborted(job.extent.base, segment_index);
                 self.dir.or_fail(rebuilt)?;
@@ -312,7 +314,7 @@ impl Editor<'_> {
         self.begin_move()?;
         if bytes.is_empty() && from > base {
             // Whole segments may be missing, whose batches would not fit into this one.
-            self.settle_replaced()?;
+            self.finish_replacement()?;
             (segment_index, bytes) = (segment_index + 1, 0..0);
             self.insert_segment(segment_index, from)?;
         }
@@ -365,7 +367,7 @@ impl Segments {
             let from = corruption.hole_at(offset).map_or(offset, |from| from.plus(-1));
             let start = segment.scan_start(from)?;
             Walker::at(&*segment.files.log()?, self.extent(segment_index), start)?
-                .checked(GapIndex::of(&segment.files))
+                .checked(segment.files.gap_index())
                 .seek(offset)
         };
         seek().map_err(segment.io())
@@ -376,7 +378,7 @@ impl Segments {
     pub fn take_suspect_segments(&self) -> Vec<Offset> {
         let suspect = self.iter().filter(|segment| {
             let files = &segment.files;
-            files.bad_blocks.take_news() | files.needs_scrub.swap(false, Ordering::Relaxed)
+            files.bad_blocks.take_new_ranges() | files.needs_scrub.swap(false, Ordering::Relaxed)
         });
         suspect.map(Segment::base).collect()
     }

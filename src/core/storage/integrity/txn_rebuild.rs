@@ -3,12 +3,12 @@
 //! The job replays from the nearest producer snapshot with producer state of its own, so the log's
 //! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
 
+use super::repairer::Repairer;
 use crate::config::AbortedTransaction;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{Extent, Item, Walker};
 use crate::error::Error;
 use crate::file::access::{FileKind, path_of};
-use crate::local::log::Log;
 use crate::local::txn_index;
 use crate::state::moves::MoveWatch;
 use crate::state::producers::{self, Producers};
@@ -73,7 +73,7 @@ impl TxnIndexJob {
     }
 }
 
-impl Log {
+impl Repairer<'_> {
     /// Prepares to rebuild the first transaction index that failed its check. `None` if there is
     /// none, or a hole has to be repaired first.
     pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
@@ -86,7 +86,7 @@ impl Log {
         let mut first = 0;
         let mut producers = Producers::default();
         for before in (0..=segment_index).rev() {
-            let path = path_of(&self.dir, self.segments[before].base(), FileKind::Snapshot);
+            let path = path_of(self.dir, self.segments[before].base(), FileKind::Snapshot);
             let bytes = self.dir.read_derived(&path)?;
             if let Some(rows) = bytes.as_deref().and_then(producers::decode) {
                 (first, producers) = (before, Producers::restored(rows, now));

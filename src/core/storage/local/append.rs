@@ -12,6 +12,7 @@ use crate::batch::validate::{self, Checked, Incoming};
 use crate::config::{Appended, LogConfig, Origin};
 use crate::directory::gap_index;
 use crate::directory::log_dir::LogDir;
+use crate::directory::wal::Member;
 use crate::durability::offsets::Key;
 use crate::error::{AppendError, Error, is_descriptor_shortage, is_full};
 use crate::file::access::FileKind;
@@ -39,6 +40,8 @@ const SMALL_BATCH_BYTES: usize = 4 * 1024;
 struct Route {
     may_queue: bool,
     is_follower: bool,
+    /// Whether a batch of the run follows an offset gap. A leader assigns offsets without gaps.
+    has_gap: bool,
 }
 
 /// A batch that is about to be written.
@@ -144,7 +147,7 @@ impl Log {
         let at = 0..bytes.len();
         let base_offset = header.base_offset;
         let last_offset = header.last_offset();
-        let route = Route { may_queue, is_follower: false };
+        let route = Route { may_queue, is_follower: false, has_gap: false };
         self.write(&bytes, &[Planned { header, marker, at }], route, now)?;
         if is_key {
             self.producers.keys.claim_newest();
@@ -186,10 +189,15 @@ impl Log {
             let bytes = batches.slice(planned[from].at.start..planned[until - 1].at.end);
             let shift = planned[from].at.start;
             let run = &mut planned[from..until];
-            run.iter_mut()
-                .for_each(|batch| batch.at = batch.at.start - shift..batch.at.end - shift);
+            let mut next = self.segments.end();
+            let mut has_gap = false;
+            for batch in run.iter_mut() {
+                batch.at = batch.at.start - shift..batch.at.end - shift;
+                has_gap |= gap_index::follows_gap(&batch.header, next);
+                next = batch.header.next_offset();
+            }
             let now = self.dir.clock.now();
-            self.write(&bytes, run, Route { may_queue: true, is_follower: true }, now)?;
+            self.write(&bytes, run, Route { may_queue: true, is_follower: true, has_gap }, now)?;
             from = until;
         }
         Ok(Appended {
@@ -251,7 +259,7 @@ impl Log {
                 rolled => rolled.map_err(|error| self.dir.refused("rolling a segment", error))?,
             }
         }
-        let gap_file = self.side_files().open_gap_index(run)?;
+        let gap_file = if route.has_gap { self.side_files().open_gap_index()? } else { None };
         let offsets =
             run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
@@ -287,8 +295,10 @@ impl Log {
         let active = self.segments.back().expect("invariant: it was just written to");
         let written = whole_steps(active.size - bytes.len() as u64, active.size);
         active.files.passed(written, Access::Written, &self.readers);
-        let has_news = !begun.is_empty() || !gap_rows.is_empty();
-        let Some(key) = self.dir.key.filter(|_| has_news && self.dir.has_full_layout()) else {
+        let has_headers_to_back_up = !begun.is_empty() || !gap_rows.is_empty();
+        let Some(key) =
+            self.dir.key.filter(|_| has_headers_to_back_up && self.dir.has_full_layout())
+        else {
             return Ok(());
         };
         let backed_up =
@@ -327,12 +337,13 @@ impl Log {
 
     /// Puts `bytes` after the last batch: into the write stage if possible, or else into the file.
     fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
-        let has_wal = self.wal().is_some();
+        let wal = self.dir.wal_for(self.member.as_ref());
+        let has_wal = wal.is_some();
         // With write caching, a record is acknowledged without a flush.
         let may_queue = route.may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
-        let is_cached = has_readers
-            || !self.wal().is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
+        let is_cached =
+            has_readers || !wal.is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
         let segment_bytes = u64::from(self.config.segment_bytes);
         let active = self.segments.active();
         if may_queue && active.queue(bytes, segment_bytes, is_cached) {
@@ -347,16 +358,6 @@ impl Log {
             self.unsynced.note_rewrite();
         }
         written
-    }
-
-    /// Writes or discards the queued batches, so that they cannot overwrite the records of the next
-    /// log in this directory. Those in the write-ahead log may stay, because they are synced before
-    /// that log opens.
-    pub(crate) fn leave_stage(&self) {
-        let file = self.segments.back().and_then(|active| active.files.pinned());
-        if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
-            file.discard_from(self.member.as_ref().map_or(0, |member| member.logged_end()));
-        }
     }
 
     fn side_files(&mut self) -> SideFiles<'_> {
@@ -374,6 +375,16 @@ pub(crate) fn aborted(completed: &producers::Completed) -> crate::config::Aborte
 }
 
 impl Segments {
+    /// Writes or discards the queued batches, so that they cannot overwrite the records of the next
+    /// log in this directory. Those in the write-ahead log may stay, because they are synced before
+    /// that log opens.
+    pub(crate) fn leave_stage(&self, member: Option<&Member>) {
+        let file = self.back().and_then(|active| active.files.pinned());
+        if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
+            file.discard_from(member.map_or(0, |member| member.logged_end()));
+        }
+    }
+
     /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
     fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
         self.back().zip(run.last()).is_some_and(|(active, last)| {
@@ -542,24 +553,17 @@ struct SideFiles<'a> {
 }
 
 impl SideFiles<'_> {
-    /// Opens the gap index if the run needs rows there. That happens first, because a lack of file
+    /// Opens the gap index, if the log keeps one. That happens first, because a lack of file
     /// descriptors can refuse the run only before it is stored.
-    fn open_gap_index(
-        &mut self,
-        run: &[Planned],
-    ) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
-        let mut end = self.segments.end();
-        let has_gap = run.iter().any(|batch| {
-            std::mem::replace(&mut end, batch.header.next_offset()) != batch.header.base_offset
-        });
-        if !has_gap || self.dir.key.is_none() || !self.dir.has_full_layout() {
+    fn open_gap_index(&mut self) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
+        if self.dir.key.is_none() || !self.dir.has_full_layout() {
             return Ok(None);
         }
         let files = &self.segments.active().files;
         if !files.has_gap_index() {
             self.unsynced.note_names();
         }
-        let opened = spawn::in_place(|| gap_index::open(files));
+        let opened = spawn::in_place(|| files.open_gap_index());
         opened.map(Some).map_err(|error| self.dir.refused("opening a gap index", error))
     }
 

@@ -1,22 +1,51 @@
 //! A log's side of a flush: what the job has to sync, whether the write-ahead log can take it,
-//! and what `durable-offsets` records afterwards.
+//! and how far the flushed offset moves afterwards.
 
+use super::durability::Durability;
 use super::log::Log;
-use crate::directory::wal::{Entry, EntryLocation, Wal};
-use crate::durability::offsets::Durable;
+use crate::directory::log_dir::LogDir;
+use crate::directory::wal::Member;
 use crate::error::{Error, is_postponed};
-use crate::flush::{DurableUpdate, FlushJob, LoggedFlush, SmallFlush};
+use crate::flush::{FlushJob, LoggedFlush, SmallFlush};
+use crate::segments::list::Segments;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::epochs::Epochs;
+use crate::state::moves::Moves;
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
 use purlin_base::env::disk::DiskFile;
+use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::sync::Arc;
 
+/// Starts and finishes a log's flushes, of which at most one is in flight.
+#[derive(Debug)]
+pub struct Flushing<'a> {
+    dir: &'a mut LogDir,
+    member: &'a Option<Arc<Member>>,
+    segments: &'a mut Segments,
+    unsynced: &'a mut Unsynced,
+    epochs: &'a Epochs,
+    checkpoints: &'a Checkpoints,
+    tail: &'a Tail,
+    moves: &'a Moves,
+}
+
 impl Log {
+    /// Starts and finishes flushes.
+    #[inline]
+    pub fn flushing(&mut self) -> Flushing<'_> {
+        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves, .. } = self;
+        Flushing { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
+    }
+}
+
+impl Flushing<'_> {
     /// Collects what has to be synced so that all that was appended so far is durable. `None`
     /// when nothing has to, while another flush of this log is under way, or when the log failed.
     pub fn start_flush(&mut self) -> Option<FlushJob> {
-        if !self.can_flush() || !self.needs_flush() {
+        if !self.can_flush() || !self.durability().needs_flush() {
             return None;
         }
         self.start_small_flush().or_else(|| self.start_sync())
@@ -24,16 +53,17 @@ impl Log {
 
     /// As [`Self::start_flush`], without the write-ahead log.
     pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
-        (self.can_flush() && self.needs_flush()).then(|| self.start_sync())?
+        (self.can_flush() && self.durability().needs_flush()).then(|| self.start_sync())?
     }
 
     /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the
     /// disk.
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
-        let entry = self.can_flush().then(|| self.wal_entry())??;
+        let entry = self.can_flush().then(|| self.durability().wal_entry())??;
         self.segments.active().dirty = false;
-        let mut job = self.job(Vec::new());
-        job.small = Some(Box::new(SmallFlush { entry, durable: self.durable_update(true) }));
+        let mut job = self.begin_job(Vec::new());
+        job.small =
+            Some(Box::new(SmallFlush { entry, durable: self.durability().durable_update(true) }));
         Some(job)
     }
 
@@ -44,28 +74,12 @@ impl Log {
         self.segments.active().dirty = true;
     }
 
-    /// The offset up to which the flush in flight will make the log durable. A truncation lowers
-    /// that.
-    pub fn flush_in_flight(&self) -> Option<Offset> {
-        self.unsynced.in_flight()
-    }
-
-    /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
-    pub fn is_flushed(&self) -> bool {
-        !self.needs_flush() && self.failure().is_none() && !self.has_failed_in_background()
-    }
-
-    /// The bytes that were appended since the last flush began.
-    pub fn unflushed_bytes(&self) -> u64 {
-        self.unsynced.bytes()
-    }
-
     fn can_flush(&mut self) -> bool {
-        if self.has_failed_in_background() {
+        if self.durability().has_failed_in_background() {
             let why = self.member.as_ref().and_then(|member| member.failure());
             self.dir.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
         }
-        self.failure().is_none() && self.unsynced.in_flight().is_none()
+        self.dir.failure().is_none() && self.unsynced.in_flight().is_none()
     }
 
     /// Starts a flush that syncs the segments.
@@ -86,14 +100,14 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
-            let cause = (!self.needs_replay(&error)).then_some(&error);
+            let cause = (!self.durability().needs_replay(&error)).then_some(&error);
             self.dir.fail_by(&format!("opening a segment to sync it: {error}"), cause);
             return None;
         }
-        Some(self.job(files))
+        Some(self.begin_job(files))
     }
 
-    fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
+    fn begin_job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
         let taken = self.unsynced.begin_flush(self.segments.end());
         FlushJob {
             files,
@@ -102,28 +116,11 @@ impl Log {
                 .then(|| Box::new((Arc::clone(&self.dir.disk), self.dir.to_path_buf()))),
             upto: self.segments.end(),
             bytes: taken.bytes,
-            member: self.wal().and(self.member.clone()),
+            member: self.dir.wal_for(self.member.as_ref()).and(self.member.clone()),
             small: None,
             is_recorded: false,
             epochs: taken.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
         }
-    }
-
-    fn needs_flush(&self) -> bool {
-        self.segments.flushed() < self.segments.end()
-            || self.unsynced.has_files_or_names()
-            || self.segments.iter().any(|segment| segment.dirty)
-    }
-
-    /// Whether some records are durable only in the write-ahead log.
-    fn is_logged(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
-    }
-
-    /// Whether the error is a missing file whose records only the write-ahead log can restore.
-    /// Only a restart replays that, so reopening the log would not help.
-    fn needs_replay(&self, error: &io::Error) -> bool {
-        error.kind() == io::ErrorKind::NotFound && self.is_logged()
     }
 
     /// Records the outcome of a flush, and returns the flushed offset.
@@ -136,14 +133,15 @@ impl Log {
             self.unsynced.end_flush();
             self.unsynced.note_files(job.files);
             self.unsynced.note_names();
-            return result.map(|()| self.segments.flushed()).map_err(Error::io(&self.dir));
+            return result.map(|()| self.segments.flushed()).map_err(Error::io(self.dir));
         }
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {
             // A missing file fails before the fsync, whose own errors are final even on a full
             // disk.
-            let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.needs_replay(&error);
+            let may_reopen =
+                error.kind() == io::ErrorKind::NotFound && !self.durability().needs_replay(&error);
             self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
         self.end_flush(job.upto, job.bytes)
@@ -166,7 +164,7 @@ impl Log {
     pub(crate) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
         if self.can_flush()
-            && (self.is_logged() || self.needs_flush())
+            && (self.durability().is_logged() || self.durability().needs_flush())
             && let Some(job) = self.start_sync()
         {
             let result = job.run();
@@ -175,80 +173,8 @@ impl Log {
         self.dir.check_failure()
     }
 
-    /// The write-ahead log, if this log may use it.
-    pub(crate) fn wal(&self) -> Option<&Arc<Wal>> {
-        let is_enabled = self.member.is_some() && self.dir.has_full_layout();
-        self.dir.shared.wal.get().filter(|_| is_enabled)
-    }
-
-    /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
-    /// all that changed: replay restores nothing else.
-    fn wal_entry(&self) -> Option<Entry> {
-        let wal = self.wal()?;
-        let mut newest_first = self.segments.iter().rev();
-        let active = newest_first.next()?;
-        let bytes = self.unsynced.only_appends()?;
-        let is_small_append = (1..=wal.bounds.entry_bytes_max).contains(&bytes)
-            && newest_first.all(|sealed| !sealed.dirty);
-        if !is_small_append || wal.is_full() {
-            return None;
-        }
-        let batches =
-            self.tail.read(self.segments.flushed(), self.segments.end(), usize::MAX, true)?;
-        if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != bytes {
-            return None;
-        }
-        let location = EntryLocation {
-            from: self.segments.flushed(),
-            upto: self.segments.end(),
-            segment: active.base(),
-            position: active.size.checked_sub(bytes)?,
-            epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
-        };
-        self.member.as_ref()?.entry(active.files.pinned()?, location, batches)
-    }
-
-    /// Whether a background sync has failed, which the next flush reports.
-    pub fn has_failed_in_background(&self) -> bool {
-        self.failure().is_none() && self.member.as_ref().is_some_and(|one| one.failure().is_some())
-    }
-
-    /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
-    pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
-        if self.failure().is_some() || !self.dir.has_full_layout() {
-            return None;
-        }
-        let synced = self.unsynced.in_flight().filter(|_| is_synced);
-        let flushed =
-            synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
-        Some(DurableUpdate {
-            shared: Arc::clone(&self.dir.shared),
-            key: self.dir.key?,
-            entry: Durable {
-                start: self.segments.start(),
-                first_base: self
-                    .segments
-                    .get(self.segments.index_of(self.segments.start()))?
-                    .base(),
-                flushed,
-                last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
-                recovery_point: self.recovery_point(),
-                epochs_crc: self.checkpoints.epochs_crc(),
-            },
-            moves: self.moves.watch(),
-        })
-    }
-
-    /// Records the flushed offset.
-    pub(crate) fn record_flushed(&self) {
-        if let Some(update) = self.durable_update(false) {
-            update.write();
-        }
-    }
-
-    /// Raises the log start in `durable-offsets`, before the offsets below it are deleted.
-    pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
-        let first_base = self.segments[self.segments.index_of(start)].base();
-        self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
+    fn durability(&self) -> Durability<'_> {
+        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves } = self;
+        Durability { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
     }
 }

@@ -23,7 +23,8 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::sync::Arc;
 
-/// One partition's log.
+/// One partition's log. It appends, reads and truncates. Other jobs belong to views that borrow
+/// some of its fields, such as [`Self::flushing`], [`Self::checkpointer`] and [`Self::repairer`].
 #[derive(Debug)]
 pub struct Log {
     pub(crate) dir: LogDir,
@@ -50,14 +51,14 @@ pub struct Log {
     pub(crate) replaced: Option<Replaced>,
     pub(crate) ages: Ages,
     /// Where recovery found other epochs than those that were flushed.
-    pub(crate) departs_at: Option<Offset>,
+    pub(crate) diverges_at: Option<Offset>,
 }
 
 impl Drop for Log {
     /// Invalidates planned reads, because another log may soon have files with the same names.
     fn drop(&mut self) {
         self.moves.announce();
-        self.leave_stage();
+        self.segments.leave_stage(self.member.as_deref());
         if let Some(member) = &self.member {
             member.leave();
         }
@@ -86,12 +87,6 @@ impl Log {
             let _ = self.dir.or_fail(written);
         }
         self.config = config;
-    }
-
-    /// Whether a flush or a checkpoint is under way: started, and not finished.
-    #[must_use]
-    pub fn is_flushing(&self) -> bool {
-        self.unsynced.in_flight().is_some() || self.checkpoints.is_writing()
     }
 
     /// The first offset that may be read.
@@ -124,12 +119,6 @@ impl Log {
         self.segments.size_bytes()
     }
 
-    /// How many segments there are.
-    #[must_use]
-    pub fn segment_count(&self) -> usize {
-        self.segments.len()
-    }
-
     /// Where a leader epoch ended: the largest epoch up to the one asked for, and the offset at
     /// which the next began, or the log end for the newest (KIP-101, KIP-279). Both
     /// [`LeaderEpoch::NONE`] and [`Offset::NONE`] when the epoch is unknown or newer than all.
@@ -145,15 +134,10 @@ impl Log {
         self.producers.active()
     }
 
-    /// The epochs for `Walker::in_epochs`. A sole replica has no other history, and keeps all.
-    pub(crate) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
-        if self.dir.has_peers { self.epochs_with_records() } else { Vec::new() }
-    }
-
     /// How far a high watermark that was stored before the node restarted still applies. An older
     /// copy of the log can hold records below it that were never committed.
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
-        self.departs_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
+        self.diverges_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }
 
     /// The leader epochs that have records, each with its first offset.
@@ -161,33 +145,12 @@ impl Log {
         self.epochs.between(self.segments.start(), self.segments.end())
     }
 
-    /// Expires idempotency keys. Returns how many are left, and whether new ones were being
-    /// refused.
-    pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
-        let keys = &mut self.producers.keys;
-        let count_max = self.dir.shared.keys_max();
-        let was_full = keys.is_full(count_max);
-        if keys.count() > 0
-            && let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now())
-        {
-            keys.expire(now, lifetime_ms, count_max);
-        }
-        (keys.count(), was_full)
-    }
-
-    /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
-    pub fn forget_producers(&mut self, idle_ms: i64, high_watermark: Offset) {
-        if let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) {
-            self.producers.expire(now, idle_ms, high_watermark);
-        }
-    }
-
     /// The log's directory handle, with its failure state and what it shares with other logs.
-    pub fn home(&self) -> &LogDir {
+    pub fn log_dir(&self) -> &LogDir {
         &self.dir
     }
 
-    pub fn home_mut(&mut self) -> &mut LogDir {
+    pub fn log_dir_mut(&mut self) -> &mut LogDir {
         &mut self.dir
     }
 

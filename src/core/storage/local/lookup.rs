@@ -5,7 +5,6 @@
 use super::log::Log;
 use crate::batch::records;
 use crate::config::TimestampedOffset;
-use crate::directory::gap_index::GapIndex;
 use crate::directory::walk::{Item, Walker};
 use crate::error::Error;
 use crate::segments::ledger::Ledger;
@@ -147,7 +146,7 @@ impl TimeLookup<'_> {
         let extent = self.segments.extent(self.segments.index_of(segment.base()));
         let mut walker = Walker::at(&*file, extent, start)
             .map_err(segment.io())?
-            .checked(GapIndex::of(&segment.files));
+            .checked(segment.files.gap_index());
         loop {
             match walker.seek(self.segments.start()).map_err(segment.io())? {
                 Some(Item::Batch { position, header }) if header.base_offset < upto => {

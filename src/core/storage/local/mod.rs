@@ -5,10 +5,13 @@
 
 pub(crate) mod ahead;
 pub(crate) mod append;
+pub(crate) mod checkpointer;
+pub(crate) mod durability;
 pub(crate) mod flushing;
 pub(crate) mod lifecycle;
 pub(crate) mod log;
 pub(crate) mod lookup;
+pub(crate) mod producer_expiry;
 pub(crate) mod read;
 pub(crate) mod rebuild;
 pub(crate) mod restore;

@@ -13,7 +13,6 @@ use super::log::Log;
 use super::txn_index;
 use crate::batch::placeholder::is_placeholder;
 use crate::config::AbortedTransaction;
-use crate::directory::gap_index::GapIndex;
 use crate::directory::job_memory::{FREE_BYTES_MAX, JobMemory, MemoryTaken, Queueing};
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{Extent, Item, Walker};
@@ -22,7 +21,7 @@ use crate::file::access::FileKind;
 use crate::file::index::PositionEntry;
 use crate::segments::column::find_written;
 use crate::segments::list::Segments;
-use crate::state::epochs::{epoch_of, is_foreign, vouches};
+use crate::state::epochs::{epoch_of, is_foreign, successor_confirms_epoch};
 use crate::state::moves::MoveWatch;
 use crate::state::page_window::{Access, Readers};
 use crate::state::tail::Batches;
@@ -159,6 +158,22 @@ impl Log {
         })
     }
 
+    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds
+    /// them.
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Option<Batches> {
+        let offsets = self.segments.start()..self.segments.end();
+        offsets
+            .contains(&from)
+            .then(|| self.tail.read(from, offsets.end, bytes_max, at_least_one))?
+    }
+}
+
+impl Segments {
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
     /// offset.
     ///
@@ -171,7 +186,7 @@ impl Log {
         upto: Offset,
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = Vec::new();
-        for segment in self.segments.iter().skip(self.segments.index_of(from)) {
+        for segment in self.iter().skip(self.index_of(from)) {
             let entries = txn_index::verified(segment).map_err(segment.io())?;
             let corrupted = "the transaction index is corrupt".to_owned();
             let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), corrupted))?;
@@ -185,20 +200,6 @@ impl Log {
         }
         found.sort_unstable();
         Ok(found)
-    }
-
-    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds
-    /// them.
-    pub fn read_cached(
-        &self,
-        from: Offset,
-        bytes_max: usize,
-        at_least_one: bool,
-    ) -> Option<Batches> {
-        let offsets = self.segments.start()..self.segments.end();
-        offsets
-            .contains(&from)
-            .then(|| self.tail.read(from, offsets.end, bytes_max, at_least_one))?
     }
 }
 
@@ -323,7 +324,7 @@ impl ReadPlan {
         if let Some(entry) = entry {
             match window.start_of(entry).map_err(io)? {
                 Some(found) => start = found,
-                None => view.files.distrust("an offset entry does not fit the log"),
+                None => view.files.mark_indexes_suspect("an offset entry does not fit the log"),
             }
         }
         if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
@@ -334,7 +335,7 @@ impl ReadPlan {
         }
         // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
         let mut walker = Walker::resume(&*file, view.extent, start)
-            .checked(GapIndex::of(&view.files))
+            .checked(view.files.gap_index())
             .in_epochs(self.required_epochs());
         match walker.seek(self.from).map_err(io)? {
             Some(Item::Batch { position, header }) => {
@@ -405,7 +406,7 @@ impl ReadPlan {
         let path = || view.files.path(FileKind::Log);
         let mut taken = 0;
         let mut next = first.base_offset;
-        let mut gaps = GapIndex::of(&view.files);
+        let mut gaps = view.files.gap_index();
         while let Some(rest) = bytes.get_mut(taken..) {
             let header = match BatchHeader::parse_checked(rest) {
                 Ok(header)
@@ -424,7 +425,10 @@ impl ReadPlan {
             // The caller has checked the first batch, and the next read will check this one.
             let is_unverified = taken > 0
                 && is_foreign(required, &header)
-                && !vouches(required, BatchHeader::parse(&rest[header.total_bytes()..]).ok());
+                && !successor_confirms_epoch(
+                    required,
+                    BatchHeader::parse(&rest[header.total_bytes()..]).ok(),
+                );
             if header.last_offset() >= self.upto || is_unverified {
                 break;
             }
@@ -566,7 +570,7 @@ impl Segments {
         (self.index_of(from)..self.len()).filter(has_offsets).take(2).map(view).collect()
     }
 
-    /// Whether [`Log::aborted_transactions`] may have to read a file.
+    /// Whether [`Self::aborted_transactions`] may have to read a file.
     pub fn has_txn_index_from(&self, from: Offset) -> bool {
         let mut later = self.range(self.index_of(from)..);
         later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())

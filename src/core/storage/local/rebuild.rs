@@ -34,8 +34,8 @@ pub(crate) struct Derived<'a> {
     pub(crate) producers: &'a mut Producers,
     pub(crate) txn_basis: &'a mut TxnBasis,
     pub(crate) unsynced: &'a mut Unsynced,
-    tail: &'a Tail,
-    is_compacted: bool,
+    pub(crate) tail: &'a Tail,
+    pub(crate) is_compacted: bool,
 }
 
 impl Log {
@@ -230,7 +230,7 @@ impl Derived<'_> {
                 None => Vec::new(),
             };
             for header in headers.iter().rev() {
-                self.producers.recall(header, header.max_timestamp);
+                self.producers.prepend_batch(header, header.max_timestamp);
             }
         }
         Ok(())

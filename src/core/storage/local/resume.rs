@@ -4,7 +4,6 @@
 //! The file is a hint, overwritten in place and never synced. It counts only if its offset is known
 //! to be durable, and the batch before it, the indexes and the aborted transactions still match.
 
-use super::log::Log;
 use super::txn_index;
 use crate::batch::scan::{Scanner, Step};
 use crate::config::AbortedTransaction;
@@ -12,8 +11,9 @@ use crate::directory::log_dir::LogDir;
 use crate::error::Error;
 use crate::file::index::TimeEntry;
 use crate::limits::SMALL_FILE_BYTES_MAX;
+use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
-use crate::state::checkpoints::Resume;
+use crate::state::checkpoints::{Checkpoints, Resume};
 use crate::state::producers::{Producers, Stored};
 use purlin_base::binary::{self, FIXINT};
 use purlin_base::env::disk::{Disk, OpenMode};
@@ -25,9 +25,6 @@ use std::path::Path;
 
 const FILE: &str = "recovery-checkpoint";
 const VERSION: u8 = 1;
-
-/// About twice what an idempotency key adds to the file.
-const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// The file's content, after its length and checksum.
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,38 +79,31 @@ fn aborted_before(
     Some((entries, crc))
 }
 
-impl Log {
-    /// The file's next content, if enough was appended. The indexes must be written.
-    pub(crate) fn next_resume(&mut self) -> Option<Vec<u8>> {
-        // The file holds every idempotency key, and should cost less than the records that it
-        // covers.
-        let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
-        let interval = self.wal()?.bounds.resume_interval_bytes.max(key_bytes);
-        self.derived().note_txn_indexes();
-        let active = self.segments.back()?;
-        let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
-        if !is_due || !self.corruption.is_empty() || self.producers.is_undecided() {
-            return None;
-        }
-        let (at, last) = active.locate(self.segments.end().plus(-1)).ok()??;
-        let max = active.max().ok()?;
-        let content = Content {
-            version: VERSION,
-            segment: active.base(),
-            position: active.size,
-            offset: self.segments.end(),
-            last_batch: (at, last.crc, last.leader_epoch),
-            max: (max.timestamp, max.offset),
-            indexes: [
-                (active.positions.count(), active.positions.last().map(|entry| entry.offset)),
-                (active.times.count(), active.times.last().map(|entry| entry.offset)),
-            ],
-            aborted_crc: aborted_before(txn_index::verified(active), self.segments.end())?.1,
-            producers: self.producers.to_stored(),
-        };
-        self.checkpoints.note_resume(content.segment, content.position);
-        encode(&content)
-    }
+/// The file's content for the end of the active segment, whose indexes must be written.
+pub(super) fn capture(
+    segments: &Segments,
+    producers: &Producers,
+    checkpoints: &mut Checkpoints,
+) -> Option<Vec<u8>> {
+    let active = segments.back()?;
+    let (at, last) = active.locate(segments.end().plus(-1)).ok()??;
+    let max = active.max().ok()?;
+    let content = Content {
+        version: VERSION,
+        segment: active.base(),
+        position: active.size,
+        offset: segments.end(),
+        last_batch: (at, last.crc, last.leader_epoch),
+        max: (max.timestamp, max.offset),
+        indexes: [
+            (active.positions.count(), active.positions.last().map(|entry| entry.offset)),
+            (active.times.count(), active.times.last().map(|entry| entry.offset)),
+        ],
+        aborted_crc: aborted_before(txn_index::verified(active), segments.end())?.1,
+        producers: producers.to_stored(),
+    };
+    checkpoints.note_resume(content.segment, content.position);
+    encode(&content)
 }
 
 /// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`.

@@ -73,7 +73,7 @@ impl Log {
     }
 
     fn set_start(&mut self, start: Offset) -> Result<(), Error> {
-        let recorded = self.raise_durable_start(start);
+        let recorded = self.durability().raise_durable_start(start);
         self.dir.or_retry(recorded)?;
         self.dir.require_order(self.segments.raise_start(start))?;
         self.producers.note_start(start);
@@ -201,7 +201,7 @@ impl Editor<'_> {
 
     fn remove_front_into(&mut self, count: usize, removed: &mut Vec<Removed>) -> Result<(), Error> {
         if count > 0 {
-            self.settle_replaced()?;
+            self.finish_replacement()?;
         }
         if count > 0 && self.unsynced.has_names() {
             // Without this sync, a power cut could also lose the remaining segments, whose names

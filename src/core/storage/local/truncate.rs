@@ -39,7 +39,7 @@ impl Log {
             return Ok(());
         }
         self.editor().begin_move()?;
-        self.editor().settle_replaced()?;
+        self.editor().finish_replacement()?;
         self.epochs.truncate_from_end(offset);
         let truncated = self.truncate_from(offset);
         self.dir.or_fail(truncated)?;
@@ -96,11 +96,11 @@ impl Log {
     pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.check_failure()?;
         self.editor().begin_move()?;
-        self.editor().settle_replaced()?;
+        self.editor().finish_replacement()?;
         let reset =
             self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_corruption());
         self.dir.or_fail(reset)?;
-        self.record_flushed();
+        self.durability().record_flushed();
         // Without its entry in `durable-offsets`, recovery would take the offsets below for lost.
         let recorded = self.dir.shared.durable.sync_if_dirty();
         self.dir.or_fail(recorded)?;

@@ -209,7 +209,7 @@ impl Derived<'_> {
     /// Records, durably, that producer state and transaction indexes from the segment at
     /// `segment_index` on are about to be out of date. A start rebuilds them, unless new checksums
     /// are recorded first.
-    pub(crate) fn owe_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
+    pub(crate) fn mark_for_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
         if !self.dir.has_full_layout() {
             return Ok(());
         }

@@ -223,7 +223,7 @@ impl EpochReader {
 
     pub(crate) fn finish(mut self, end: Offset) -> Epochs {
         self.epochs.truncate_from_end(end);
-        self.epochs.spare_the_file(&self.in_file);
+        self.epochs.mark_saved_if_equal(&self.in_file);
         self.epochs
     }
 }

@@ -136,7 +136,7 @@ impl Recovery {
                 upto = upto.max(end);
             }
         }
-        let upto = log.departs_at.map_or(upto, |departure| departure.min(upto));
+        let upto = log.diverges_at.map_or(upto, |divergence_offset| divergence_offset.min(upto));
         log.corruption.prove_epochs(upto, log.segments.end());
     }
 
@@ -156,7 +156,7 @@ impl Recovery {
 
     /// The offset from which the log may hold other records than were flushed, as an older copy
     /// does.
-    pub(crate) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
+    pub(crate) fn divergence_offset(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
         let log_start = self.log.segments.start();
         let log_end = self.log.segments.end();
         let last = durable.flushed.min(log_end).plus(-1);

@@ -113,7 +113,7 @@ impl Log {
             readers: Arc::default(),
             moves: Default::default(),
             unsynced: Default::default(),
-            departs_at: None,
+            diverges_at: None,
             checkpoints: Default::default(),
             corruption,
             txn_basis: Default::default(),
@@ -158,13 +158,14 @@ impl Recovery {
         let key = self.log.dir.key;
         let starts = self.log.dir.shared.epoch_starts.of(key)?;
         self.recover()?;
-        self.log.departs_at = self.durable.and_then(|durable| self.departure(durable, &starts));
+        self.log.diverges_at =
+            self.durable.and_then(|durable| self.divergence_offset(durable, &starts));
         self.log.dir.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
         if key.is_some() && self.log.dir.has_full_layout() {
             unless_full(self.log.dir.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
-            self.rebuild_unvouched()?;
+            self.rebuild_unverified()?;
         }
         self.settle_start()?;
         self.prove_epochs(&starts);
@@ -176,7 +177,7 @@ impl Recovery {
         if let Some(id) = unwritten_id {
             checkpoint::write_topic_id(&*log.dir.disk, &log.dir, id)?;
         }
-        log.flush_now()?;
+        log.flushing().flush_now()?;
         // An existing directory's name may not be durable yet, if an earlier attempt ended
         // half-way.
         if is_new || (log.segments.end() == Offset::ZERO && !hints.clean_shutdown) {
@@ -188,13 +189,13 @@ impl Recovery {
         }
         // Without a checkpoint now, the recovery point would go back, and what lies above it could
         // be lost unnoticed.
-        unless_full(log.checkpoint())?;
+        unless_full(log.checkpointer().checkpoint())?;
         log.editor().settle_corruption()?;
-        log.record_flushed();
+        log.durability().record_flushed();
         if is_old && log.dir.has_full_layout() {
             unless_full(old_logs::remove_mark(&log.dir))?;
         }
-        report.corrupt_from = log.corrupt_from();
+        report.corrupt_from = log.corrupt_ranges().first_offset();
         report.lost_flushed |= log
             .corrupt_ranges()
             .missing_tail()
@@ -261,7 +262,7 @@ impl Recovery {
                 self.report.rebuilt_files += 2;
                 self.log.unsynced.note_names();
                 if let Err(error) = segment.rebuild_indexes(interval) {
-                    segment.files.distrust(&error.to_string());
+                    segment.files.mark_indexes_suspect(&error.to_string());
                 }
             }
         }
@@ -301,6 +302,6 @@ impl Recovery {
             self.log.reset_to(start)?;
         }
         self.log.epochs.truncate_from_start(self.log.segments.start());
-        self.log.raise_durable_start(self.log.segments.start())
+        self.log.durability().raise_durable_start(self.log.segments.start())
     }
 }

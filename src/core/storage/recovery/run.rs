@@ -11,7 +11,6 @@ use super::open::Recovery;
 use super::plan::{Action, Evidence, Finding, Plan, RecoveryScan};
 use crate::batch::scan::is_zero_filled;
 use crate::checkpoint::read_topic_id;
-use crate::directory::gap_index::GapIndex;
 use crate::directory::quarantine::Reason;
 use crate::directory::walk::{Item, Walker};
 use crate::error::{Error, unless_full};
@@ -75,7 +74,7 @@ impl Recovery {
             self.log.dir.quarantine(offsets, Reason::Suspect, &[whole])?;
             self.log.segments.delete(segment_index)?;
         }
-        self.carry_out(&plan)?;
+        self.apply_plan(&plan)?;
         self.log.dir.lower_durable(self.log.segments.end())?;
         self.report.lost_flushed =
             self.evidence.flushed.is_none() && self.report.removed_segments > 0;
@@ -139,7 +138,7 @@ impl Recovery {
                 if let Item::Hole(hole) = item
                     && hole.has_placeholder
                 {
-                    self.log.corruption.meet_placeholder(&hole.offsets, log_start);
+                    self.log.corruption.note_placeholder(&hole.offsets, log_start);
                 }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
@@ -149,7 +148,7 @@ impl Recovery {
             };
             let resume = resume.filter(|_| segment_index == first);
             let cursor = resume.map(|resume| resume.cursor);
-            scan.read(&*file, GapIndex::of(&segment.files), segment.extent(end), cursor, observe)
+            scan.read(&*file, segment.files.gap_index(), segment.extent(end), cursor, observe)
                 .map_err(segment.io())?;
             segment.dirty = true;
             self.report.rebuilt_files += 2;
@@ -158,7 +157,7 @@ impl Recovery {
                 None => segment.replace_indexes(indexed),
             };
             if let Err(error) = rebuilt {
-                segment.files.distrust(&error.to_string());
+                segment.files.mark_indexes_suspect(&error.to_string());
             }
         }
         scan.add_unverified(epochs.take_unverified());
@@ -169,7 +168,7 @@ impl Recovery {
     }
 
     /// Works from the end, because skipping a hole moves the bytes after it.
-    fn carry_out(&mut self, plan: &Plan) -> Result<(), Error> {
+    fn apply_plan(&mut self, plan: &Plan) -> Result<(), Error> {
         for (finding, action) in plan.actions.iter().rev() {
             let Finding { base, hole, .. } = finding;
             match *action {
@@ -183,9 +182,9 @@ impl Recovery {
                 Action::Skip(kind) => {
                     let is_loss = kind == CorruptionKind::Corrupt;
                     let isolated = self.log.editor().isolate(*base, hole, reason_of(kind));
-                    unless_full(
-                        isolated.and_then(|()| self.log.skip_hole(hole.offsets.start, is_loss)),
-                    )?;
+                    unless_full(isolated.and_then(|()| {
+                        self.log.repairer().skip_hole(hole.offsets.start, is_loss)
+                    }))?;
                 }
             }
         }
@@ -269,7 +268,7 @@ impl Segments {
         let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
         let mut walker = Walker::at(&*file, last.extent(evidence.end(None)), start)
             .map_err(last.io())?
-            .checked(GapIndex::of(&last.files));
+            .checked(last.files.gap_index());
         while let Some(item) = walker.step().map_err(last.io())? {
             if matches!(item, Item::Hole(_)) {
                 return Ok(None);

@@ -49,11 +49,11 @@ impl Recovery {
     /// Rebuilds the transaction indexes of a log that has markers but was opened without checksums,
     /// because its indexes may have been deleted too. Earlier releases wrote no checksums for a log
     /// without aborts.
-    pub(crate) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+    pub(crate) fn rebuild_unverified(&mut self) -> Result<(), Error> {
         if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());
         }
-        unless_full(self.log.derived().owe_rebuild(0))?;
+        unless_full(self.log.derived().mark_for_rebuild(0))?;
         let first = self.log.segments[0].base();
         self.log.derived().rebuild_producers_and_aborted(first, 0)
     }

@@ -92,7 +92,7 @@ impl<E: Entry> Column<E> {
                 Some(file)
             }
             Err(error) => {
-                files.distrust(&error.to_string());
+                files.mark_indexes_suspect(&error.to_string());
                 None
             }
         }
@@ -159,7 +159,7 @@ pub(crate) fn find_written<E: Entry>(
     match found {
         Ok(entry) => entry,
         Err(error) => {
-            files.distrust(&error.to_string());
+            files.mark_indexes_suspect(&error.to_string());
             None
         }
     }

@@ -73,8 +73,7 @@ impl Editor<'_> {
 
     /// Forgets corruption outside the log, and a missing tail that is durable again.
     pub(crate) fn settle_corruption(&mut self) -> Result<(), Error> {
-        self.corruption.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
-        self.corruption.save(self.dir)
+        self.corruption.settle_and_save(self.segments, self.dir)
     }
 }
 

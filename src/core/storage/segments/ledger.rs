@@ -6,6 +6,7 @@
 //! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
 //! disk is full.
 
+use super::list::Segments;
 use crate::checkpoint::{encode_rows, parse_rows};
 use crate::directory::log_dir::LogDir;
 use crate::directory::shared::Shared;
@@ -105,7 +106,7 @@ impl Ledger {
 
     /// Notes a hole that has its placeholder. If the ledger lacks that hole, its file was lost, and
     /// with it the record of which epochs an earlier start guessed.
-    pub(crate) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
+    pub(crate) fn note_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
             self.mark_epochs_unverified_from(hole.start);
         }
@@ -184,6 +185,17 @@ impl Ledger {
     /// Forgets the missing tail, and returns whether there was one.
     pub(crate) fn forget_missing(&mut self) -> bool {
         self.known.missing.take().is_some()
+    }
+
+    /// Forgets corruption outside `segments`, and a missing tail that is durable again, and then
+    /// writes the file.
+    pub(crate) fn settle_and_save(
+        &mut self,
+        segments: &Segments,
+        dir: &LogDir,
+    ) -> Result<(), Error> {
+        self.settle(segments.start()..segments.end(), segments.flushed());
+        self.save(dir)
     }
 
     /// Forgets corruption outside the log's `offsets`, and a missing tail that is durable again.

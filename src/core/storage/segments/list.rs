@@ -10,10 +10,11 @@
 use super::segment::Segment;
 use crate::directory::quarantine::Piece;
 use crate::directory::walk::{End, Extent};
-use crate::error::{Disorder, Error};
+use crate::error::{Error, OrderViolation};
 use crate::file::access::FileKind;
+use crate::state::epochs::Epochs;
 use crate::state::unsynced::Unsynced;
-use purlin_base::types::Offset;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::collections::{VecDeque, vec_deque};
 use std::io;
 use std::ops::{Deref, Index, IndexMut, Range};
@@ -30,7 +31,7 @@ pub struct Segments {
 
 macro_rules! require {
     ($holds:expr, $($what:tt)+) => {
-        if $holds { Ok(()) } else { Err(Disorder(format!($($what)+))) }
+        if $holds { Ok(()) } else { Err(OrderViolation(format!($($what)+))) }
     };
 }
 
@@ -66,6 +67,11 @@ impl Segments {
         later + (first.size as f64 * share) as u64
     }
 
+    /// The disk space that is preallocated for later appends.
+    pub fn unused_bytes(&self) -> u64 {
+        self.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
+    }
+
     pub(crate) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
         self.list.iter_mut()
     }
@@ -89,13 +95,22 @@ impl Segments {
         self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
+    /// The epochs for `Walker::in_epochs`. A sole replica has no other history, and keeps all.
+    pub(crate) fn required_epochs(
+        &self,
+        epochs: &Epochs,
+        has_peers: bool,
+    ) -> Vec<(LeaderEpoch, Offset)> {
+        if has_peers { epochs.between(self.start, self.end) } else { Vec::new() }
+    }
+
     /// Checks that a segment at `base` fits at this index. Call it before creating the segment,
     /// which would empty the files of an existing one with the same base offset.
     pub(crate) fn check_order_at(
         &self,
         segment_index: usize,
         base: Offset,
-    ) -> Result<(), Disorder> {
+    ) -> Result<(), OrderViolation> {
         let before = segment_index.checked_sub(1).map(|segment_index| self[segment_index].base());
         let after = self.get(segment_index).map(Segment::base);
         let fits =
@@ -107,14 +122,18 @@ impl Segments {
         &mut self,
         segment_index: usize,
         segment: Segment,
-    ) -> Result<(), Disorder> {
+    ) -> Result<(), OrderViolation> {
         self.check_order_at(segment_index, segment.base())?;
         self.list.insert(segment_index, segment);
         Ok(())
     }
 
     /// Replaces the segments at `indexes` by the one that was rewritten from them.
-    pub(crate) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
+    pub(crate) fn replace(
+        &mut self,
+        indexes: Range<usize>,
+        new: Segment,
+    ) -> Result<(), OrderViolation> {
         let old = self[indexes.start].base();
         let base = new.base();
         require!(old == base, "segment {base} in the place of {old}")?;
@@ -124,7 +143,7 @@ impl Segments {
     }
 
     /// Takes out the first segment, which must lie below the start. The caller deletes its files.
-    pub(crate) fn take_first(&mut self) -> Result<Segment, Disorder> {
+    pub(crate) fn take_first(&mut self) -> Result<Segment, OrderViolation> {
         let start = self.start;
         let next = self.get(1).map(Segment::base);
         require!(
@@ -161,7 +180,7 @@ impl Segments {
         &mut self,
         batches: impl Iterator<Item = (Offset, Offset)>,
         bytes: u64,
-    ) -> Result<(), Disorder> {
+    ) -> Result<(), OrderViolation> {
         let start = self.start;
         let flushed = self.flushed;
         let mut next = self.end;
@@ -188,7 +207,7 @@ impl Segments {
         self.end = end;
     }
 
-    pub(crate) fn raise_flushed(&mut self, upto: Offset) -> Result<(), Disorder> {
+    pub(crate) fn raise_flushed(&mut self, upto: Offset) -> Result<(), OrderViolation> {
         let flushed = self.flushed.max(upto);
         let end = self.end;
         require!(flushed <= end, "flushed to {flushed}, but the end is {end}")?;
@@ -196,7 +215,7 @@ impl Segments {
         Ok(())
     }
 
-    pub(crate) fn raise_start(&mut self, start: Offset) -> Result<(), Disorder> {
+    pub(crate) fn raise_start(&mut self, start: Offset) -> Result<(), OrderViolation> {
         let old = self.start;
         let end = self.end;
         require!(old <= start && start <= end, "start {start} for a log from {old} to {end}")?;
@@ -216,14 +235,14 @@ impl Segments {
     }
 
     /// The log starts and ends at `offset`, where its only segment must begin.
-    pub(crate) fn restart(&mut self, offset: Offset) -> Result<(), Disorder> {
+    pub(crate) fn restart(&mut self, offset: Offset) -> Result<(), OrderViolation> {
         (self.start, self.end, self.flushed) = (offset, offset, offset);
         let bases = || self.iter().map(Segment::base);
         require!(bases().eq([offset]), "restarting at {offset} with {:?}", Vec::from_iter(bases()))
     }
 
     /// Marks the whole recovered log as flushed, and checks its offsets.
-    pub(crate) fn finish_recovery(&mut self) -> Result<(), Disorder> {
+    pub(crate) fn finish_recovery(&mut self) -> Result<(), OrderViolation> {
         self.flushed = self.end;
         let first = self[0].base();
         let start = self.start;

@@ -36,7 +36,7 @@ impl Segment {
     /// Preallocation is useless where a write-ahead log takes the small syncs.
     pub(crate) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
-        self.set_blocks_aside(&*file, bytes.len() as u64);
+        self.preallocate_blocks(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
         // A file that could not be reopened has no partial write to truncate.
         let is_unopened = |error: &io::Error| {
@@ -61,10 +61,10 @@ impl Segment {
 
     /// Allocates disk blocks for many writes at once: as many as the segment has already, up to a
     /// limit. Otherwise the files of logs that grow side by side would be fragmented.
-    fn set_blocks_aside(&mut self, file: &dyn DiskFile, bytes: u64) {
+    fn preallocate_blocks(&mut self, file: &dyn DiskFile, bytes: u64) {
         let end = self.size + bytes;
         let ahead = blocks_ahead(end);
-        if end > self.blocks_end && ahead > 0 && self.files.can_set_aside(ahead) {
+        if end > self.blocks_end && ahead > 0 && self.files.can_preallocate(ahead) {
             file.set_aside(self.size..end + ahead);
             self.blocks_end = end + ahead;
         }

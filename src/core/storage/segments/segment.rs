@@ -6,7 +6,7 @@
 use super::column::{Column, find_written};
 use super::preallocation::blocks_ahead;
 use crate::batch::scan::{Scanner, Step};
-use crate::directory::gap_index::{self, Gaps};
+use crate::directory::gap_index::Gaps;
 use crate::directory::log_dir::LogDir;
 use crate::directory::segment_files::SegmentFiles;
 use crate::directory::stage::Push;
@@ -174,10 +174,10 @@ impl Segment {
 
     /// Makes the segment ready to be written to after an open or a truncation.
     pub(crate) fn load_for_writing(&mut self) -> Result<(), Error> {
-        gap_index::truncate(&self.files, self.size).map_err(self.io())?;
+        self.files.truncate_gap_index(self.size).map_err(self.io())?;
         for loaded in [self.positions.load(&self.files), self.times.load(&self.files)] {
             if let Err(error) = loaded {
-                self.files.distrust(&error.to_string());
+                self.files.mark_indexes_suspect(&error.to_string());
             }
         }
         self.max = OnceLock::new();
@@ -286,7 +286,7 @@ impl Segment {
                 Ok(entry.position)
             }
             _ => {
-                self.files.distrust("an offset entry does not fit the log");
+                self.files.mark_indexes_suspect("an offset entry does not fit the log");
                 Ok(0)
             }
         }
@@ -326,7 +326,7 @@ impl Segment {
         {
             return Ok(Some((entry, position)));
         }
-        self.files.distrust("a time entry does not fit the log");
+        self.files.mark_indexes_suspect("a time entry does not fit the log");
         Ok(None)
     }
 
@@ -401,12 +401,12 @@ impl Segment {
         self.resumed_max.take_if(|(cursor, _)| position < cursor.0);
         self.dirty = false;
         self.gaps = Gaps::default();
-        gap_index::truncate(&self.files, position).map_err(self.io())?;
+        self.files.truncate_gap_index(position).map_err(self.io())?;
         let files = Arc::clone(&self.files);
         let positions = self.positions.truncate(&files, |entry| entry.offset < end);
         let times = self.times.truncate(&files, |entry| entry.offset < end);
         if let Err(error) = positions.and(times) {
-            self.files.distrust(&error.to_string());
+            self.files.mark_indexes_suspect(&error.to_string());
         }
         self.bytes_since_entry = 0;
         self.max = OnceLock::new();
@@ -424,7 +424,7 @@ impl Segment {
         if !is_deferred && file.lacks_space_for(end) {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);
             let reserved = self.size - file.queued_bytes()..end.max(segment_bytes.min(end + ahead));
-            if self.files.can_set_aside(reserved.end - reserved.start) {
+            if self.files.can_preallocate(reserved.end - reserved.start) {
                 // The end is noted even if the reservation fails, because that may leave some
                 // blocks allocated.
                 self.blocks_end = self.blocks_end.max(reserved.end);

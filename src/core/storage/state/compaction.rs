@@ -20,7 +20,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn upto(&self) -> Offset {
+    /// The offset up to which the log is compacted.
+    pub fn upto(&self) -> Offset {
         self.upto
     }
 

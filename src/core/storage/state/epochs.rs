@@ -37,7 +37,10 @@ pub(crate) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader)
 
 /// Whether `successor`, the batch after one with an unexpected epoch, has the expected epoch. That
 /// shows that only the earlier batch's epoch field is corrupt.
-pub(crate) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
+pub(crate) fn successor_confirms_epoch(
+    entries: &[(LeaderEpoch, Offset)],
+    successor: Option<BatchHeader>,
+) -> bool {
     successor
         .is_some_and(|header| epoch_at(entries, header.base_offset) == Some(header.leader_epoch))
 }
@@ -227,7 +230,7 @@ impl Epochs {
     }
 
     /// Avoids a rewrite of the file if it holds the same entries already.
-    pub(crate) fn spare_the_file(&mut self, in_file: &Self) {
+    pub(crate) fn mark_saved_if_equal(&mut self, in_file: &Self) {
         if self.entries == in_file.entries {
             self.dirty = in_file.dirty;
             self.unsaved_from = in_file.unsaved_from;

@@ -110,7 +110,7 @@ impl Readers {
 }
 
 #[derive(Debug)]
-struct Passage<F> {
+struct PageAccess<F> {
     piece: Span<F>,
     access: Access,
     readers: Arc<Readers>,
@@ -121,7 +121,7 @@ struct Passage<F> {
 
 #[derive(Debug)]
 struct State<F> {
-    recent: VecDeque<Passage<F>>,
+    recent: VecDeque<PageAccess<F>>,
     /// The total bytes that have entered the window, which serves as its clock.
     passed_bytes: u64,
 }
@@ -158,7 +158,7 @@ impl<F: Clone> PageWindow<F> {
         }
         state.passed_bytes += (piece.bytes.end - piece.bytes.start).max(PIECE_BYTES_LEAST);
         let readers = Arc::clone(readers);
-        state.recent.push_back(Passage { piece, access, readers, since, is_released: false });
+        state.recent.push_back(PageAccess { piece, access, readers, since, is_released: false });
         let now = state.passed_bytes;
         let begins = now.saturating_sub(self.bytes_max);
         let remembered = now.saturating_sub(self.bytes_max.saturating_mul(WINDOWS_REMEMBERED));

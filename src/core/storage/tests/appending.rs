@@ -29,7 +29,7 @@ fn batches_get_consecutive_offsets_and_survive_a_reopen() {
         assert_eq!(appended.last_offset, Offset(number * 3 + 2));
         assert_eq!((appended.append_time, appended.duplicate), (None, false));
     }
-    assert!(log.segment_count() > 3);
+    assert!(log.segments().len() > 3);
     let before = read_all(&log, Offset::ZERO);
     assert_eq!(before.len(), 40);
     assert!(before.iter().all(|header| header.leader_epoch == LeaderEpoch(5)));
@@ -284,7 +284,7 @@ fn followers_take_what_a_leader_stamped() {
     assert_eq!(copy.producers(), leader.producers());
     assert_eq!(copy.epochs().latest(), Some(LeaderEpoch(2)));
     assert_eq!(copy.epoch_end_offset(LeaderEpoch(0)), leader.epoch_end_offset(LeaderEpoch(0)));
-    assert!(copy.segment_count() > 1);
+    assert!(copy.segments().len() > 1);
     let old = copy
         .append_as_follower(Bytes::from(bytes.clone()), Origin::Replica)
         .expect_err("already there");
@@ -330,13 +330,15 @@ fn transactions_reach_the_index_and_the_last_stable_offset() {
     flush(&mut log);
     let check = |log: &Log| {
         assert_eq!(log.last_stable_offset(log.log_end_offset()), log.log_end_offset());
-        let aborted = log.aborted_transactions(Offset(0), ALL).expect("read");
+        let aborted = log.segments().aborted_transactions(Offset(0), ALL).expect("read");
         assert_eq!(aborted.len(), 1);
         assert_eq!(aborted[0].producer_id, ProducerId(1));
         assert_eq!((aborted[0].first_offset, aborted[0].last_offset), (Offset(1), Offset(5)));
         assert_eq!(aborted[0].last_stable_offset, Offset(3));
-        assert!(log.aborted_transactions(Offset(6), ALL).expect("read").is_empty());
-        assert!(log.aborted_transactions(Offset(0), Offset(1)).expect("read").is_empty());
+        assert!(log.segments().aborted_transactions(Offset(6), ALL).expect("read").is_empty());
+        assert!(
+            log.segments().aborted_transactions(Offset(0), Offset(1)).expect("read").is_empty()
+        );
     };
     check(&log);
     drop(log);
@@ -353,6 +355,6 @@ fn transactions_reach_the_index_and_the_last_stable_offset() {
     let mut log = clean.open();
     check(&log);
     log.truncate_to(Offset(5)).expect("truncate");
-    assert!(log.aborted_transactions(Offset(0), ALL).expect("read").is_empty());
+    assert!(log.segments().aborted_transactions(Offset(0), ALL).expect("read").is_empty());
     assert_eq!(log.last_stable_offset(log.log_end_offset()), Offset(1), "open again");
 }

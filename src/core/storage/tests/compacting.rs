@@ -207,7 +207,7 @@ fn trap_10_compact_markers_outlive_their_records() {
     let mut log = round(log);
     assert_eq!(offsets(&log), [0, 3, 7], "b is committed, c was aborted");
     assert_eq!(markers(&log), (vec![2, 4, 6], vec![]));
-    let aborted = log.aborted_transactions(Offset(0), ALL).expect("read");
+    let aborted = log.segments().aborted_transactions(Offset(0), ALL).expect("read");
     assert_eq!(aborted.len(), 1, "its batch is there, without records");
 
     // Once the producers are forgotten, nothing but b holds a marker.
@@ -219,7 +219,7 @@ fn trap_10_compact_markers_outlive_their_records() {
         log = round(log);
         assert_eq!(markers(&log), (expected, vec![]), "round {number}");
     }
-    assert_eq!(log.aborted_transactions(Offset(0), ALL).expect("read"), []);
+    assert_eq!(log.segments().aborted_transactions(Offset(0), ALL).expect("read"), []);
     assert_eq!(offsets(&log), [0, 3, 7, 10]);
 }
 
@@ -265,13 +265,13 @@ fn small_segments_become_one_and_nothing_is_done_twice() {
         append(&mut log, keyed(&[("a", Some(value)), (value, Some("x"))]).build());
         seal(&mut log);
     }
-    assert_eq!(log.segment_count(), 5);
+    assert_eq!(log.segments().len(), 5);
     let (mut log, done) = try_round(log);
     let done = done.expect("compacts").expect("something");
     assert_eq!((done.segments_before, done.segments_after, done.records_removed), (4, 1, 3));
-    assert_eq!((log.segment_count(), log.compacted_offset()), (2, Offset(8)));
+    assert_eq!((log.segments().len(), log.compaction_progress().upto()), (2, Offset(8)));
     assert_eq!(offsets(&log), [1, 3, 5, 6, 7]);
-    let dirtiness = log.dirtiness(ALL).expect("read").expect("compacted");
+    let dirtiness = log.compaction().dirtiness(ALL).expect("read").expect("compacted");
     assert_eq!((dirtiness.dirty_bytes, dirtiness.clean_bytes), (0, done.bytes_after));
     let (same, done) = try_round(log);
     assert_eq!(done.expect("looks"), None, "nothing is dirty");
@@ -292,7 +292,9 @@ fn what_is_open_young_or_not_flushed_is_left_alone() {
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     append(&mut log, keyed(&[("a", Some("2"))]).build());
     seal(&mut log);
-    let dirty = |log: &Log, stable| log.dirtiness(stable).expect("read").expect("some").dirty_bytes;
+    let dirty = |log: &Log, stable| {
+        log.compaction().dirtiness(stable).expect("read").expect("some").dirty_bytes
+    };
     assert_eq!(dirty(&log, ALL), 0, "too young");
     fixture.clock.advance(6_000);
     assert!(dirty(&log, ALL) > 0);
@@ -314,13 +316,13 @@ fn a_quiet_log_is_compacted_in_time() {
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     flush(&mut log);
     log.seal_for_compaction(u64::MAX).expect("looks");
-    assert_eq!(log.segment_count(), 1, "not yet");
+    assert_eq!(log.segments().len(), 1, "not yet");
     fixture.clock.advance(3_001);
     log.seal_for_compaction(u64::MAX).expect("rolls");
     log.seal_for_compaction(u64::MAX).expect("nothing to do");
-    assert_eq!(log.segment_count(), 2);
+    assert_eq!(log.segments().len(), 2);
     flush(&mut log);
-    assert!(log.dirtiness(ALL).expect("read").expect("some").is_overdue);
+    assert!(log.compaction().dirtiness(ALL).expect("read").expect("some").is_overdue);
 }
 
 /// Damage is never copied into a new segment, where its checksum would be right.
@@ -337,9 +339,13 @@ fn a_damaged_batch_ends_the_round_and_stays_where_it_is() {
     let (mut log, done) = try_round(log);
     let error = done.expect_err("damaged");
     assert!(matches!(&error, Error::Corrupt { offset: Offset(0), .. }), "{error}");
-    assert_eq!((log.size_bytes(), log.compacted_offset()), (size, Offset(0)));
-    log.mark_corrupt(Offset(0)).expect("written");
-    assert_eq!(log.dirtiness(ALL).expect("looks"), None, "it waits until it is repaired");
+    assert_eq!((log.size_bytes(), log.compaction_progress().upto()), (size, Offset(0)));
+    log.corruption_marks().mark_corrupt(Offset(0)).expect("written");
+    assert_eq!(
+        log.compaction().dirtiness(ALL).expect("looks"),
+        None,
+        "it waits until it is repaired"
+    );
     fixture.disk.flip_bit(&path, 70, 3);
     assert_eq!(offsets(&log), [0, 1, 2], "the rest is as it was");
 }
@@ -460,7 +466,7 @@ fn scenario_22_compaction_keeps_transactions_whole() {
         fixture.clock.advance(2_000);
         let log = held.0.borrow();
         assert_eq!(markers(&log), (vec![10], vec![]));
-        let aborted = log.aborted_transactions(Offset(0), ALL).expect("read");
+        let aborted = log.segments().aborted_transactions(Offset(0), ALL).expect("read");
         let aborted: Vec<_> =
             aborted.iter().map(|one| (one.first_offset, one.last_offset)).collect();
         assert_eq!(aborted, [(Offset(1), Offset(10))]);
@@ -512,7 +518,7 @@ fn the_scrub_keeps_the_index_of_a_segment_with_an_emptied_batch() {
     append(&mut log, keyed(&[("a", Some("1")), ("a", Some("2"))]).build());
     append(&mut log, keyed(&[("a", Some("3"))]).build());
     let mut log = round(log);
-    log.scrub_all().expect("scrub");
+    log.repairer().scrub_all().expect("scrub");
     assert_eq!(
         log.by_time().max_timestamp(ALL).expect("read").map(|found| found.offset),
         Some(Offset(2))

@@ -121,12 +121,12 @@ fn a_reset_log_starts_where_it_is_told() {
 fn delete_records_moves_the_start_and_drops_whole_segments() {
     let mut fixture = LogFixture::new();
     let mut log = filled(&fixture, 60);
-    let segments = log.segment_count();
+    let segments = log.segments().len();
     assert!(segments > 4);
     assert!(log.raise_log_start(Offset(0)).expect("nothing to do").is_empty());
     let removed = log.raise_log_start(Offset(61)).expect("raise");
     assert!(!removed.is_empty());
-    assert_eq!(log.segment_count(), segments - removed.len());
+    assert_eq!(log.segments().len(), segments - removed.len());
     assert!(removed.iter().all(|gone| !fixture.disk.exists(&gone.path).expect("exists")));
     assert_eq!(log.log_start_offset(), Offset(61));
     assert!(matches!(log.read(Offset(60), ALL, 1, true), Err(Error::OutOfRange { .. })));

@@ -36,11 +36,11 @@ pub(super) fn file(base: i64, suffix: &str) -> PathBuf {
 
 /// Makes everything durable, so that a start after a crash reads only the last segment.
 pub(super) fn checkpoint(fixture: &mut LogFixture, log: &mut Log) {
-    log.checkpoint().expect("checkpoint");
+    log.checkpointer().checkpoint().expect("checkpoint");
     flush(log);
-    log.record_flushed();
+    log.durability().record_flushed();
     log.dir.shared.sync_durable_offsets(|_, _| true).expect("sync");
-    fixture.hints.flushed_checkpoint = Some(log.recovery_point());
+    fixture.hints.flushed_checkpoint = Some(log.durability().recovery_point());
 }
 
 /// Twenty aborted transactions in several segments.
@@ -57,13 +57,13 @@ fn with_aborts(fixture: &mut LogFixture) -> (Log, Vec<AbortedTransaction>) {
 }
 
 fn aborted(log: &Log) -> Result<Vec<AbortedTransaction>, Error> {
-    log.aborted_transactions(Offset::ZERO, ALL)
+    log.segments().aborted_transactions(Offset::ZERO, ALL)
 }
 
 fn rebuild(log: &mut Log) {
-    while let Some(mut job) = log.start_txn_rebuild().expect("plan") {
+    while let Some(mut job) = log.repairer().start_txn_rebuild().expect("plan") {
         job.run().expect("run");
-        log.finish_txn_rebuild(job).expect("finish");
+        log.repairer().finish_txn_rebuild(job).expect("finish");
     }
 }
 
@@ -75,7 +75,7 @@ fn every_flipped_bit_of_a_transaction_index_is_caught_and_rebuilt() {
         for bit in 0..34 * 8 {
             fixture.disk.flip_bit(&file(base.0, "txnindex"), bit / 8, (bit % 8) as u8);
             assert!(matches!(aborted(&log), Err(Error::Corrupt { .. })), "bit {bit}");
-            assert!(log.needs_repair());
+            assert!(log.corrupt_ranges().needs_repair());
             rebuild(&mut log);
             assert_eq!(aborted(&log).expect("rebuilt"), expected);
         }
@@ -98,8 +98,8 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
             fault(&fixture.disk, &file(log.segments.active().base().0, "txnindex"));
             match next {
                 "scrub" => {
-                    log.scrub_all().expect("scrub");
-                    assert!(log.needs_repair(), "fault {number}");
+                    log.repairer().scrub_all().expect("scrub");
+                    assert!(log.corrupt_ranges().needs_repair(), "fault {number}");
                     rebuild(&mut log);
                     assert_eq!(aborted(&log).expect("rebuilt"), expected);
                 }
@@ -168,11 +168,11 @@ fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
         drop(log);
 
         let repair = |log: &mut Log| {
-            let mut job = log.start_repair(Offset(2))?;
+            let mut job = log.repairer().start_repair(Offset(2))?;
             job.add(&good)?;
             job.copy_rest()?;
-            log.finish_repair(job)?;
-            log.flush_now()
+            log.repairer().finish_repair(job)?;
+            log.flushing().flush_now()
         };
         let mut log = open(&fixture);
         fixture.disk.cut_power_at(fixture.disk.changes() + cut);
@@ -208,7 +208,7 @@ fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
                 log.by_time().offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
             assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
             log.segments[0].files.suspect.store(false, std::sync::atomic::Ordering::Relaxed);
-            log.scrub_all().expect("scrub");
+            log.repairer().scrub_all().expect("scrub");
             assert_eq!(content(), intact, "{suffix}, bit {bit}");
         }
     }
@@ -230,7 +230,7 @@ fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
     let fixture = killed();
     let mut log = open(&fixture);
     fixture.disk.make_unreadable(&file(0, "log"), 5000);
-    log.scrub_all().expect("scrub");
+    log.repairer().scrub_all().expect("scrub");
     let [hole] = log.corrupt_ranges().all()[..] else { panic!("{:?}", log.corrupt_ranges().all()) };
     assert!(hole.upto.since(hole.from) <= 17, "one block: {hole:?}");
     assert_eq!(log.dir.shared.logs_with_read_errors(), ["t-0"]);
@@ -238,7 +238,7 @@ fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
     let mut log = open(&fixture);
     assert_eq!((log.corrupt_ranges().all(), log.log_end_offset()), (vec![hole], Offset(100)));
     fixture.disk.make_readable();
-    log.scrub_all().expect("scrub");
+    log.repairer().scrub_all().expect("scrub");
     assert_eq!((log.corrupt_ranges().all(), bases(&log).len()), (vec![], 100));
 }
 
@@ -299,7 +299,7 @@ fn a_violated_assertion_fails_the_log_before_it_writes() {
     let mut log = open(&fixture(1000));
     append(&mut log, plain(2));
     let size = log.size_bytes();
-    log.flush_now().expect("flush");
+    log.flushing().flush_now().expect("flush");
     log.segments.set_end(Offset(1));
     let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
     assert!(matches!(refused, Err(AppendError::Failed(why)) if why.contains("assertion failed")));
@@ -319,12 +319,12 @@ fn a_change_against_the_order_of_segments_fails_the_log_and_spares_its_records()
         let fixture = fixture(1000);
         let mut log = open(&fixture);
         append(&mut log, plain(2));
-        log.flush_now().expect("flush");
+        log.flushing().flush_now().expect("flush");
         assert!(is_refused(&mut log), "{case}");
         assert!(log.failure().is_some_and(|why| why.starts_with("assertion failed")), "{case}");
         drop(log);
         let log = open(&fixture);
-        assert_eq!((log.segment_count(), log.log_end_offset()), (1, Offset(2)), "{case}");
+        assert_eq!((log.segments().len(), log.log_end_offset()), (1, Offset(2)), "{case}");
     }
 }
 
@@ -337,7 +337,7 @@ fn a_producer_continues_after_its_corrupt_batch_was_deleted() {
     }
     fixture.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
     log.truncate_to(Offset(3)).expect("truncate");
-    assert!(log.needs_repair());
+    assert!(log.corrupt_ranges().needs_repair());
     log.raise_log_start(Offset(2)).expect("delete");
     assert_eq!(append(&mut log, idempotent(1, 2, 1)).base_offset, Offset(3));
 }
@@ -348,10 +348,10 @@ fn a_reset_to_the_base_of_an_empty_last_segment_keeps_later_records() {
     let mut log = open(&fixture);
     append(&mut log, plain(2));
     log.roll(Offset(2)).expect("roll");
-    log.flush_now().expect("flush");
+    log.flushing().flush_now().expect("flush");
     log.reset_to(Offset(2)).expect("reset");
     append(&mut log, plain(2));
-    log.flush_now().expect("flush");
+    log.flushing().flush_now().expect("flush");
     drop(log);
     assert_eq!(open(&fixture).log_end_offset(), Offset(4));
 }
@@ -366,7 +366,7 @@ fn a_scrub_that_meets_a_forgotten_hole_doubts_the_epochs_from_there() {
         }
         checkpoint(&mut fixture, &mut log);
         fixture.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         checkpoint(&mut fixture, &mut log);
         drop(log);
         if loses_ledger {
@@ -374,7 +374,7 @@ fn a_scrub_that_meets_a_forgotten_hole_doubts_the_epochs_from_there() {
         }
         let mut log = open(&fixture);
         let at_start = log.ledger().epochs_proven_upto();
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         [at_start, log.ledger().epochs_proven_upto()]
     };
     let [at_start, after_scrub] = proven_after_scrub(true);

@@ -96,7 +96,7 @@ fn a_write_back_error_of_a_closed_segment_keeps_the_write_ahead_log_and_fails_th
     );
     node.take_descriptors();
     assert!(node.shared.checkpoint_wal().is_err());
-    assert!(log.start_flush().is_none() && log.failure().is_some());
+    assert!(log.flushing().start_flush().is_none() && log.failure().is_some());
 
     node.fixture.disk.crash(1);
     drop(log);
@@ -116,7 +116,7 @@ fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
         let unflushed = Incoming::from(plain(1)).written_at_once();
         let refused = log.append_incoming(unflushed, LeaderEpoch(0), Origin::Client);
         assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
-        assert!(log.flush_now().is_err_and(|error| error.is_descriptor_shortage()));
+        assert!(log.flushing().flush_now().is_err_and(|error| error.is_descriptor_shortage()));
         assert_eq!((log.flushed_offset(), log.failure()), (Offset(3), None));
 
         node.fixture.disk.limit_opens(None);
@@ -136,8 +136,8 @@ fn a_closed_segment_that_another_program_removes_is_reported_as_corrupt() {
     node.fixture.disk.remove_file(&log_file(0)).expect("remove");
     let read = log.read(Offset(0), ALL, 400, true).expect("plan").execute();
     assert!(matches!(read, Err(Error::Corrupt { .. })), "{read:?}");
-    log.scrub_all().expect("scrub");
-    assert_eq!(log.corrupt_from(), Some(Offset(0)));
+    log.repairer().scrub_all().expect("scrub");
+    assert_eq!(log.corrupt_ranges().first_offset(), Some(Offset(0)));
     assert_eq!(node.shared.logs_with_read_errors(), Vec::<String>::new());
 }
 
@@ -184,8 +184,8 @@ fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_rec
             assert_eq!(flush(&mut log), Offset(2));
         }
         let flushed = log.flushed_offset();
-        assert!(matches!(log.flush_now(), Err(Error::Failed(_))));
-        assert!(log.start_flush().is_none());
+        assert!(matches!(log.flushing().flush_now(), Err(Error::Failed(_))));
+        assert!(log.flushing().start_flush().is_none());
         assert_eq!(log.flushed_offset(), flushed);
         assert_eq!(log.dir.is_reopenable(), has_peers && !is_logged);
         if log.dir.is_reopenable() {

@@ -13,11 +13,11 @@ fn a_failed_sync_is_final() {
     flush(&mut log);
     append(&mut log, plain(1));
     fixture.disk.fail(OpKind::SyncData, ".log", 0, ErrorKind::Other);
-    let job = log.start_flush().expect("something to sync");
+    let job = log.flushing().start_flush().expect("something to sync");
     let result = job.run();
-    assert!(matches!(log.finish_flush(job, result), Err(Error::Failed(_))));
+    assert!(matches!(log.flushing().finish_flush(job, result), Err(Error::Failed(_))));
     assert_eq!(log.flushed_offset(), Offset(1));
-    assert!(log.start_flush().is_none());
+    assert!(log.flushing().start_flush().is_none());
     let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
     assert!(matches!(refused, Err(AppendError::Failed(_))));
     assert!(log.failure().is_some());
@@ -33,7 +33,7 @@ fn a_log_whose_disk_failed_a_sync_is_not_reopened() {
         log.dir.has_peers = true;
         append(&mut log, plain(1));
         fixture.disk.fail(OpKind::SyncData, ".log", 0, error);
-        assert!(matches!(log.flush_now(), Err(Error::Failed(_))), "{error:?}");
+        assert!(matches!(log.flushing().flush_now(), Err(Error::Failed(_))), "{error:?}");
         assert!(!log.dir.is_reopenable(), "{error:?}");
     }
 }
@@ -44,18 +44,19 @@ fn a_log_is_not_closed_well_while_a_flush_of_it_runs() {
     let fixture = LogFixture::new();
     let mut log = fixture.open();
     append(&mut log, plain(1));
-    let job = log.start_flush().expect("something to sync");
+    let job = log.flushing().start_flush().expect("something to sync");
     assert!(log.close().is_err(), "no clean mark");
     drop(job);
     let mut log = fixture.open();
     append_in(&mut log, plain(1), 4);
     flush(&mut log);
-    let job = log.start_checkpoint().expect("whole").expect("the epochs have changed");
-    assert!(log.start_checkpoint().expect("whole").is_none(), "one at a time");
-    assert!(log.recovery_point() < log.flushed_offset(), "not before it is written");
+    let job =
+        log.checkpointer().start_checkpoint().expect("whole").expect("the epochs have changed");
+    assert!(log.checkpointer().start_checkpoint().expect("whole").is_none(), "one at a time");
+    assert!(log.durability().recovery_point() < log.flushed_offset(), "not before it is written");
     let result = job.run();
-    log.finish_checkpoint(&job, result).expect("written");
-    assert_eq!(log.recovery_point(), log.flushed_offset());
+    log.checkpointer().finish_checkpoint(&job, result).expect("written");
+    assert_eq!(log.durability().recovery_point(), log.flushed_offset());
     log.close().expect("closes");
 }
 
@@ -67,13 +68,13 @@ fn opening_does_not_take_the_recovery_point_back() {
     let mut log = fixture.open();
     append(&mut log, plain(3));
     flush(&mut log);
-    log.checkpoint().expect("written");
+    log.checkpointer().checkpoint().expect("written");
     append_in(&mut log, plain(2), 7);
     flush(&mut log);
-    assert_eq!(log.recovery_point(), Offset(3), "the epoch is not in the file yet");
+    assert_eq!(log.durability().recovery_point(), Offset(3), "the epoch is not in the file yet");
     drop(log);
     let log = fixture.open();
-    assert_eq!((log.recovery_point(), log.flushed_offset()), (Offset(5), Offset(5)));
+    assert_eq!((log.durability().recovery_point(), log.flushed_offset()), (Offset(5), Offset(5)));
 }
 
 #[test]
@@ -125,7 +126,7 @@ fn a_disk_that_fills_up_within_a_write_leaves_no_part() {
     fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
     let mut log = fixture.open();
     append(&mut log, plain(1));
-    // The guard was told of plenty of room; then it went.
+    // The guard was told of plenty of space; then it went.
     fixture.disk.set_capacity(300);
     let refused =
         log.append_as_leader(builder(1, &"x".repeat(500)).build(), LeaderEpoch(0), Origin::Client);
@@ -224,7 +225,7 @@ fn damaged_indexes_and_snapshots_never_matter() {
             assert_eq!(log.epoch_end_offset(LeaderEpoch(1)), (LeaderEpoch(1), Offset(80)));
             let max = log.by_time().max_timestamp(ALL).expect("read").expect("found");
             assert_eq!(max.timestamp, TimestampMs(NOW + 1));
-            log.checkpoint().expect("repairs what was found");
+            log.checkpointer().checkpoint().expect("repairs what was found");
             assert_eq!(read_all(&log, Offset(0)), expected);
         }
     }

@@ -11,7 +11,7 @@ fn bytes(fixture: &LogFixture, name: &str) -> Vec<u8> {
     bytes
 }
 
-/// A room with one closed log of several segments, and the names of its segments' files.
+/// A fixture with one closed log of several segments, and the names of its segments' files.
 fn closed() -> (LogFixture, Vec<String>) {
     let fixture = LogFixture::new();
     let mut log = fixture.open();
@@ -103,7 +103,7 @@ fn every_file_belongs_to_a_segment_or_to_the_end() {
     let log = fixture.open();
     let names = fixture.disk.list(&dir()).expect("list");
     let snapshots = names.iter().filter(|entry| entry.name.ends_with(".snapshot")).count();
-    assert!(snapshots <= log.segment_count() + 1, "{names:?}");
+    assert!(snapshots <= log.segments().len() + 1, "{names:?}");
 }
 
 #[test]

@@ -13,12 +13,12 @@ struct Target {
 
 impl FlushTarget for Target {
     fn start_flush(&self) -> Option<FlushJob> {
-        self.log.lock().expect("lock").start_flush()
+        self.log.lock().expect("lock").flushing().start_flush()
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
         // The log remembers a failure.
-        let _ = self.log.lock().expect("lock").finish_flush(job, result);
+        let _ = self.log.lock().expect("lock").flushing().finish_flush(job, result);
         self.flushed.notify_all();
     }
 }
@@ -53,14 +53,14 @@ fn one_flush_serves_all_that_was_appended_before_it_began() {
     for _ in 0..3 {
         append(&mut log, plain(1));
     }
-    let job = log.start_flush().expect("dirty");
+    let job = log.flushing().start_flush().expect("dirty");
     assert_eq!(job.upto(), Offset(3));
     append(&mut log, plain(1));
-    assert!(log.start_flush().is_none(), "one at a time");
+    assert!(log.flushing().start_flush().is_none(), "one at a time");
     let result = job.run();
-    assert_eq!(log.finish_flush(job, result).expect("flush"), Offset(3));
+    assert_eq!(log.flushing().finish_flush(job, result).expect("flush"), Offset(3));
     assert_eq!(flush(&mut log), Offset(4));
-    assert!(log.start_flush().is_none(), "nothing is dirty");
+    assert!(log.flushing().start_flush().is_none(), "nothing is dirty");
 }
 
 #[test]
@@ -70,11 +70,11 @@ fn a_truncation_lowers_what_a_flush_under_way_may_claim() {
     for _ in 0..5 {
         append(&mut log, plain(1));
     }
-    let job = log.start_flush().expect("dirty");
+    let job = log.flushing().start_flush().expect("dirty");
     log.truncate_to(Offset(2)).expect("truncate");
     append_in(&mut log, plain(2), 1);
     let result = job.run();
-    assert_eq!(log.finish_flush(job, result).expect("flush"), Offset(2));
+    assert_eq!(log.flushing().finish_flush(job, result).expect("flush"), Offset(2));
 }
 
 #[test]

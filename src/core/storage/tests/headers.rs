@@ -35,7 +35,7 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
             let fixture = fixture(10_000);
             let log = with_epochs(&fixture, epochs);
             if is_killed {
-                log.record_flushed();
+                log.durability().record_flushed();
             } else {
                 fixture.disk.crash(1);
             }
@@ -45,10 +45,10 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
             let case = format!("batch {batch}, bit {bit}, killed: {is_killed}");
             for hole in Vec::from_iter(log.corrupt_ranges().holes()) {
                 assert_eq!((hole.from.0, hole.upto.since(hole.from)), (batch as i64, 1), "{case}");
-                let mut job = log.start_repair(hole.from).expect("isolated");
+                let mut job = log.repairer().start_repair(hole.from).expect("isolated");
                 job.add(&read(&peer, hole.from, hole.upto).expect("read")).expect("fits");
                 job.copy_rest().expect("copy");
-                log.finish_repair(job).expect("repair");
+                log.repairer().finish_repair(job).expect("repair");
             }
             if log.log_end_offset() < peer.log_end_offset() {
                 assert_eq!(log.log_end_offset().0, batch as i64, "{case}");
@@ -141,7 +141,7 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
     let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
     assert_eq!(read(&log, Offset::ZERO, ALL).expect("read"), copy[..copy.len() / 3]);
     assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
-    log.scrub_all().expect("scrub");
+    log.repairer().scrub_all().expect("scrub");
     assert_eq!(
         Vec::from_iter(log.corrupt_ranges().holes().map(|hole| (hole.from.0, hole.upto.0))),
         [(1, 3)]
@@ -151,11 +151,11 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
 #[test]
 fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_checkpoint() {
     // The older copy ends where the next segment begins, or before.
-    let cases = [3, 4].map(|next| ["unsaved", "older", "deleted"].map(|fate| (next, fate)));
-    for (&(next, fate), is_copy) in
+    let cases = [3, 4].map(|next| ["unsaved", "older", "deleted"].map(|action| (next, action)));
+    for (&(next, action), is_copy) in
         cases.as_flattened().iter().flat_map(|case| [(case, true), (case, false)])
     {
-        let case = format!("next segment at {next}, checkpoint {fate}, older copy: {is_copy}");
+        let case = format!("next segment at {next}, checkpoint {action}, older copy: {is_copy}");
         let mut fixture = fixture(10_000);
         let mut log = with_epochs(&fixture, &[1, 1, 1]);
         let copy = read(&log, Offset::ZERO, ALL).expect("read");
@@ -171,13 +171,13 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
             (0..=next).map(|at| read(&log, Offset(at), Offset(at + 1)).expect("read")),
         );
         let epochs = log.epochs_with_records();
-        if fate != "unsaved" {
+        if action != "unsaved" {
             checkpoint(&mut fixture, &mut log);
         }
-        log.record_flushed();
+        log.durability().record_flushed();
         drop(log);
         let path = file(0, "log").with_file_name("leader-epoch-checkpoint");
-        match fate {
+        match action {
             "older" => replace_small(&fixture.disk, &path, b"0\n1\n1 0\n").expect("restore"),
             "deleted" => fixture.disk.remove_file(&path).expect("remove"),
             _ => {}
@@ -186,8 +186,8 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
             replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
         }
         let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
-        log.scrub_all().expect("scrub");
-        assert_eq!(log.corrupt_from(), is_copy.then_some(Offset(1)), "{case}");
+        log.repairer().scrub_all().expect("scrub");
+        assert_eq!(log.corrupt_ranges().first_offset(), is_copy.then_some(Offset(1)), "{case}");
         repair_from(&mut log, &batches, &case);
         assert_eq!(log.epochs_with_records(), epochs, "{case}");
     }
@@ -196,10 +196,10 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
 /// Repairs all holes from a peer's batches, one for each offset, and checks that the log serves those.
 fn repair_from(log: &mut Log, batches: &[Bytes], case: &str) {
     for hole in Vec::from_iter(log.corrupt_ranges().holes()) {
-        let mut job = log.start_repair(hole.from).expect("isolated");
+        let mut job = log.repairer().start_repair(hole.from).expect("isolated");
         job.add(&batches[hole.from.0 as usize..hole.upto.0 as usize].concat()).expect("fits");
         job.copy_rest().expect("copy");
-        log.finish_repair(job).expect("repair");
+        log.repairer().finish_repair(job).expect("repair");
     }
     for (at, batch) in (0..).zip(batches) {
         assert_eq!(read(log, Offset(at), Offset(at + 1)).expect("read"), *batch, "{case}");
@@ -229,18 +229,18 @@ fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_
             append_in(&mut log, plain(1), epoch);
             flush(&mut log);
         }
-        assert_eq!(log.recovery_point(), Offset(3), "{case}");
+        assert_eq!(log.durability().recovery_point(), Offset(3), "{case}");
         let batches =
             Vec::from_iter((0..5).map(|at| read(&log, Offset(at), Offset(at + 1)).expect("read")));
         let epochs = log.epochs_with_records();
-        log.record_flushed();
+        log.durability().record_flushed();
         drop(log);
         if is_copy {
             replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
         }
         let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
-        log.scrub_all().expect("scrub");
-        assert_eq!(log.corrupt_from(), is_copy.then_some(Offset(1)), "{case}");
+        log.repairer().scrub_all().expect("scrub");
+        assert_eq!(log.corrupt_ranges().first_offset(), is_copy.then_some(Offset(1)), "{case}");
         repair_from(&mut log, &batches, &case);
         assert_eq!(log.epochs_with_records(), epochs, "{case}");
     }
@@ -262,7 +262,7 @@ fn a_truncation_to_the_end_of_a_short_segment_does_not_turn_its_loss_into_a_gap(
         log.truncate_to(Offset(3)).expect("truncate");
         assert_eq!(append_in(&mut log, plain(1), 2).base_offset, Offset(3), "{length} bytes");
         flush(&mut log);
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         let kept = (length / batch) as i64;
         let holes =
             Vec::from_iter(log.corrupt_ranges().holes().map(|hole| (hole.from.0, hole.upto.0)));
@@ -292,7 +292,7 @@ fn a_log_that_restarted_inherits_no_epoch_from_its_old_checkpoint() {
     log.reset_to(Offset(17)).expect("reset");
     append_in(&mut log, plain(1), 7);
     flush(&mut log);
-    log.record_flushed();
+    log.durability().record_flushed();
     drop(log);
     let log = try_open(&fixture, Redundancy::Replicated).expect("open");
     assert_eq!(log.epochs_with_records(), [(LeaderEpoch(7), Offset(17))]);
@@ -339,7 +339,7 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
             log.close().expect("close");
             fixture.disk.remove_file(&file(0, "gapindex")).ok();
             log = open(&fixture);
-            log.scrub_all().expect("scrub");
+            log.repairer().scrub_all().expect("scrub");
         }
         assert_eq!(contents(&log), contents(&leader));
         checkpoint(&mut fixture, &mut log);
@@ -355,7 +355,7 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
         drop(log);
         fixture.disk.crash(1);
         let mut log = open(&fixture);
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         let offset = Offset(contents(&leader)[batch].0);
         assert!(
             matches!(log.corrupt_ranges().all()[..], [it] if (it.from..it.upto).contains(&offset)),
@@ -375,7 +375,7 @@ fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
     for bit in 0..index.len() as u64 * 8 {
         fixture.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
         assert_eq!(contents(&log), records);
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         assert_eq!((stored(), log.corrupt_ranges().all()), (index.clone(), vec![]), "bit {bit}");
     }
 }

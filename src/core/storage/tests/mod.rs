@@ -125,10 +125,10 @@ fn append_in(log: &mut Log, batch: Bytes, epoch: i32) -> Appended {
 }
 
 fn flush(log: &mut Log) -> Offset {
-    match log.start_flush() {
+    match log.flushing().start_flush() {
         Some(job) => {
             let result = job.run();
-            log.finish_flush(job, result).expect("flush")
+            log.flushing().finish_flush(job, result).expect("flush")
         }
         None => log.flushed_offset(),
     }

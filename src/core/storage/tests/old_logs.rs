@@ -76,7 +76,7 @@ fn retention_is_no_loss_only_where_the_version_kept_no_record_of_it() {
     for version in [3, 10, 11, 12] {
         let (fixture, _) = crashed_after_retention(version);
         let log = start(&fixture).expect("open");
-        assert_eq!(log.corrupt_from(), Some(Offset::ZERO), "version {version}");
+        assert_eq!(log.corrupt_ranges().first_offset(), Some(Offset::ZERO), "version {version}");
     }
 }
 
@@ -115,7 +115,10 @@ fn a_log_that_opens_late_is_old_until_then_and_no_longer() {
     drop(log);
     fixture.disk.crash(1);
     fixture.disk.remove_file(&file(kept[0], "log")).expect("removed");
-    assert_eq!(start(&fixture).expect("open").corrupt_from(), Some(Offset(kept[0])));
+    assert_eq!(
+        start(&fixture).expect("open").corrupt_ranges().first_offset(),
+        Some(Offset(kept[0]))
+    );
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn an_offline_repair_writes_no_newer_file_and_leaves_the_mark() {
 fn records_epochs_and_aborts_survive_without_the_files_of_later_versions() {
     const NEWER: [&str; 3] = ["epoch-starts", "logs/t-0/txnindex-checksums", "durable-offsets"];
     let contents = |log: &Log| {
-        let aborted = log.aborted_transactions(Offset::ZERO, ALL).expect("read");
+        let aborted = log.segments().aborted_transactions(Offset::ZERO, ALL).expect("read");
         (bases(log), log.epochs_with_records(), aborted)
     };
     for (version, lacking) in [(2, 3), (7, 2), (8, 1), (10, 0)] {

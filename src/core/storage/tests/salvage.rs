@@ -49,7 +49,7 @@ impl Node {
             let number = i32::try_from(self.acked.len()).expect("few");
             let done = append_in(log, idempotent(1, 2 * number, 2), 1 + number / 20);
             flush(log);
-            log.record_flushed();
+            log.durability().record_flushed();
             self.acked.insert(done.base_offset, done.bytes);
         }
     }
@@ -114,7 +114,7 @@ impl Node {
             unreadable.iter().all(|base| !intact.contains(base)),
             "intact, but among {unreadable:?}"
         );
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         assert_eq!(self.unreadable(log), unreadable);
         let mut reported: Vec<_> = log
             .corrupt_ranges()
@@ -187,11 +187,11 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     let mut node = Node::new(MetadataVersion::LATEST);
     let mut log = node.open();
     node.produce(&mut log, 30);
-    log.checkpoint().expect("checkpoint");
+    log.checkpointer().checkpoint().expect("checkpoint");
     let older = node.files();
     node.produce(&mut log, 20);
-    log.checkpoint().expect("checkpoint");
-    node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
+    log.checkpointer().checkpoint().expect("checkpoint");
+    node.fixture.hints.flushed_checkpoint = Some(log.durability().recovery_point());
     node.produce(&mut log, 28);
     let shared = Arc::clone(&log.dir.shared);
     let epochs = log.epochs_with_records();
@@ -227,7 +227,7 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     }
     let intact = node.intact();
     if let Some(mut log) = running {
-        log.scrub_all().expect("scrub");
+        log.repairer().scrub_all().expect("scrub");
         node.check(&mut log, &intact);
     }
     if moment == Moment::KillDuringBoot {
@@ -365,7 +365,7 @@ fn a_restart_after_a_failed_fsync_stores_what_it_finds_in_the_page_cache() {
         let mut log = node.open();
         append_in(&mut log, plain(2), 1);
         node.fixture.disk.fail(OpKind::SyncData, ".log", 0, std::io::ErrorKind::Other);
-        assert!(log.flush_now().is_err());
+        assert!(log.flushing().flush_now().is_err());
         drop(log);
         assert_eq!(node.open().flushed_offset(), Offset(6));
         node.fixture.disk.crash(1);
@@ -380,13 +380,16 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
     type Step = fn(&mut Log) -> bool;
     let roll: Step = |log| {
         log.append_as_leader(plain(120), LeaderEpoch(9), Origin::Client).is_ok()
-            && log.flush_now().is_ok()
+            && log.flushing().flush_now().is_ok()
     };
     let steps: [(Step, bool); 6] = [
         (roll, false),
         (|log| log.raise_log_start(Offset(100)).is_ok(), false),
         (|log| retain(log, TimestampMs(2 * NOW), ALL).is_ok(), false),
-        (|log| log.checkpoint().and_then(|()| log.scrub_all()).is_ok(), false),
+        (
+            |log| log.checkpointer().checkpoint().and_then(|()| log.repairer().scrub_all()).is_ok(),
+            false,
+        ),
         (|log| log.truncate_to(Offset(10)).is_ok(), true),
         (|log| log.reset_to(Offset(500)).is_ok(), true),
     ];
@@ -468,7 +471,7 @@ fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
     append(&mut log, in_transaction(1, 1, "committed"));
     end_transaction(&mut log, 1, ControlKind::Commit);
     flush(&mut log);
-    log.record_flushed();
+    log.durability().record_flushed();
     drop(log);
     let segment = Path::new(DIR).join(format!("{:020}.log", 0));
     node.alter(&segment, |bytes| bytes[marker_at + BatchHeader::SIZE + 2] ^= 1);
@@ -489,7 +492,7 @@ fn committed_offsets(log: &Log) -> Vec<i64> {
     let stable = log.last_stable_offset(log.log_end_offset());
     let is_visible = |header: &BatchHeader| {
         let at = header.base_offset;
-        let aborted = log.aborted_transactions(at, at.plus(1)).expect("read");
+        let aborted = log.segments().aborted_transactions(at, at.plus(1)).expect("read");
         let is_aborted = aborted.iter().any(|one| one.producer_id == header.producer_id);
         !header.is_control() && at < stable && !is_aborted
     };
@@ -528,7 +531,7 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
             batches.push(done.bytes);
         }
         flush(&mut log);
-        log.record_flushed();
+        log.durability().record_flushed();
         drop(log);
 
         let victim = dice.below(batches.len() as u64 - 1) as usize;
@@ -580,7 +583,7 @@ fn with_hidden_marker(node: &Node, start: Offset) -> (Log, Vec<Bytes>) {
         append(&mut log, plain(1)).bytes,
     ];
     flush(&mut log);
-    log.record_flushed();
+    log.durability().record_flushed();
     drop(log);
     for victim in 2..5 {
         let at: usize = batches[..victim].iter().map(Bytes::len).sum();
@@ -588,7 +591,7 @@ fn with_hidden_marker(node: &Node, start: Offset) -> (Log, Vec<Bytes>) {
         node.alter(&segment, |bytes| bytes[at + BatchHeader::SIZE + 2] ^= 1);
     }
     let mut log = node.open();
-    log.scrub_all().expect("scrub");
+    log.repairer().scrub_all().expect("scrub");
     log.raise_log_start(start).expect("deleted");
     let holes: Vec<_> = log.corrupt_ranges().holes().map(|hole| (hole.from, hole.upto)).collect();
     assert_eq!(holes, [(start, Offset(5))]);
@@ -604,10 +607,10 @@ fn a_repair_forgets_producers_only_if_part_of_its_hole_is_deleted() {
     for (start, known) in [(2, vec![1, 2, 3]), (4, vec![3])] {
         let node = Node::new(MetadataVersion::LATEST);
         let (mut log, batches) = with_hidden_marker(&node, Offset(start));
-        let mut job = log.start_repair(Offset(start)).expect("isolated");
+        let mut job = log.repairer().start_repair(Offset(start)).expect("isolated");
         job.add(&batches[start as usize..5].concat()).expect("fits");
         job.copy_rest().expect("copy");
-        log.finish_repair(job).expect("repair");
+        log.repairer().finish_repair(job).expect("repair");
         for _restart in 0..2 {
             assert_eq!(log.last_stable_offset(Offset(7)), Offset(5), "start {start}");
             assert_eq!(producer_ids(&log), known, "start {start}");
@@ -641,5 +644,5 @@ fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     assert!(log.append_as_leader(abort, LeaderEpoch(0), Origin::Coordinator).is_err());
     assert!(log.dir.is_reopenable());
     drop(log);
-    assert_eq!(node.open().aborted_transactions(Offset(0), ALL).expect("read").len(), 1);
+    assert_eq!(node.open().segments().aborted_transactions(Offset(0), ALL).expect("read").len(), 1);
 }

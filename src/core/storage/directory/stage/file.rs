@@ -121,7 +121,7 @@ impl StagedFile {
         let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
         drop(queue);
         if is_new {
-            stage.enlist(Arc::downgrade(self));
+            stage.schedule_write(Arc::downgrade(self));
         }
         true
     }
@@ -134,7 +134,7 @@ impl StagedFile {
     pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
         if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_filling(stage.bytes()) {
             self.queue.lock().release_requests();
-            return stage.enlist(Arc::downgrade(self));
+            return stage.schedule_write(Arc::downgrade(self));
         }
         self.queue.lock().is_enlisted = false;
         if let Err(error) = self.write_queue(true) {

@@ -113,7 +113,7 @@ impl Stage {
     }
 
     /// Has the background writer visit `file`.
-    fn enlist(self: &Arc<Self>, file: Weak<StagedFile>) {
+    fn schedule_write(self: &Arc<Self>, file: Weak<StagedFile>) {
         if !self.is_threaded {
             return;
         }

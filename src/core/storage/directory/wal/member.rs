@@ -2,7 +2,7 @@
 
 use super::Wal;
 use super::entry::{Entry, EntryLocation};
-use crate::durability::barrier::Seat;
+use crate::durability::barrier::Participant;
 use crate::error::{Error, is_postponed};
 use crate::state::tail::Batches;
 use purlin_base::env::disk::DiskFile;
@@ -135,13 +135,13 @@ impl Member {
         self.sync_with(&[], None)
     }
 
-    /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once
-    /// every log at that barrier has written its bytes, so that one commit of the file system's
-    /// journal serves all.
+    /// Syncs `files` of the log, and the segment that has entries. With a `participant`, that
+    /// begins once every log at that barrier has written its bytes, so that one commit of the file
+    /// system's journal serves all.
     pub(crate) fn sync_with(
         &self,
         files: &[Arc<dyn DiskFile>],
-        seat: Option<Seat>,
+        participant: Option<Participant>,
     ) -> io::Result<()> {
         let _alone = self.syncs.lock();
         let unsynced = self.state.lock().unsynced.clone();
@@ -149,12 +149,12 @@ impl Member {
         let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
         self.check()?;
         let mut files = segment.into_iter().chain(files);
-        if seat.is_some() && Mutant::StreamNotSynced.is_active() {
+        if participant.is_some() && Mutant::StreamNotSynced.is_active() {
             return self.note_sync(unsynced.clone(), files.try_for_each(|file| file.write_back()));
         }
-        let written = match seat.filter(|seat| !seat.is_alone()) {
-            Some(seat) => {
-                files.clone().try_for_each(|file| file.write_back()).map(|()| seat.wait())
+        let written = match participant.filter(|participant| !participant.is_alone()) {
+            Some(participant) => {
+                files.clone().try_for_each(|file| file.write_back()).map(|()| participant.wait())
             }
             None => Ok(()),
         };

@@ -6,7 +6,7 @@ use super::scan::{Contents, Stored, Stream};
 use super::writer::{File, Live};
 use super::{DIR, Wal};
 use crate::checkpoint::{read_topic_id, resembles, write_topic_id};
-use crate::directory::listing::{Listing, is_set_aside};
+use crate::directory::listing::{Listing, is_renamed_for_removal};
 use crate::directory::quarantine::Reason;
 use crate::directory::shared::Shared;
 use crate::durability::offsets::{Durable, key_of};
@@ -75,7 +75,9 @@ impl Stream {
         let is_missing = !bases.contains(&base);
         let (proven, length) = if is_missing {
             let was_set_aside = match dir.parent().zip(key_of(Some(self.topic_id), dir)) {
-                Some((logs_dir, key)) if bases.is_empty() => is_set_aside(disk, logs_dir, key)?,
+                Some((logs_dir, key)) if bases.is_empty() => {
+                    is_renamed_for_removal(disk, logs_dir, key)?
+                }
                 _ => false,
             };
             if was_set_aside || !self.is_lost(disk, dir, &bases, durable)? {

@@ -102,17 +102,17 @@ impl Period {
         Self { began, ..Self::default() }
     }
 
-    fn lasted(&self, now: Duration) -> Duration {
+    fn elapsed(&self, now: Duration) -> Duration {
         now.saturating_sub(self.began).max(Duration::from_micros(1))
     }
 
     /// Bytes per second.
     fn rate(&self, now: Duration) -> f64 {
-        self.bytes as f64 / self.lasted(now).as_secs_f64()
+        self.bytes as f64 / self.elapsed(now).as_secs_f64()
     }
 
     fn is_short_of_bandwidth(&self, now: Duration) -> bool {
-        let share = |time: Duration| time.div_duration_f64(self.lasted(now));
+        let share = |time: Duration| time.div_duration_f64(self.elapsed(now));
         let is_stalled = share(self.stalled) >= STALLED_SHARE_MIN;
         let has_lasted = self.contended >= CONTENDED_MIN
             || (is_stalled && self.stalled_by_reclaim >= STALLED_MIN);
@@ -123,7 +123,7 @@ impl Period {
 
     /// The rate that streams must reach to replace the write-ahead log of this period.
     fn rate_to_beat(&self, now: Duration) -> f64 {
-        let has_stalled = self.stalled.div_duration_f64(self.lasted(now)) >= MARGIN;
+        let has_stalled = self.stalled.div_duration_f64(self.elapsed(now)) >= MARGIN;
         self.rate(now) * if has_stalled { 1.0 - MARGIN } else { 1.0 + MARGIN }
     }
 }
@@ -187,14 +187,14 @@ impl StreamPolicy {
         let length = if ends_cycle { LOGGED_PERIOD.start() } else { LOGGED_PERIOD.end() };
         if now >= self.next_trial && self.period.is_short_of_bandwidth(now) {
             (self.route, self.streams_end) = (Route::Settling(SETTLING_GROUPS), now + TRIAL_MAX);
-        } else if self.period.lasted(now) >= *length {
+        } else if self.period.elapsed(now) >= *length {
             self.period = Period::new(now);
         }
     }
 
     /// Counts a flush that has synced its segment outside a group. One that is too large for the
     /// write-ahead log can still be a stream's, so both routes must count it.
-    pub(super) fn note_lone(&mut self, bytes: u64) {
+    pub(super) fn note_ungrouped_flush(&mut self, bytes: u64) {
         if STREAM_FLUSH_BYTES.contains(&bytes) {
             self.period.bytes += bytes;
         }
@@ -228,7 +228,7 @@ impl StreamPolicy {
                 return None;
             }
             route if is_after_pause => route,
-            _ if self.period.lasted(now) < STREAM_PERIOD => return None,
+            _ if self.period.elapsed(now) < STREAM_PERIOD => return None,
             Route::Trial { rate_min } if rate >= rate_min => {
                 (self.term, self.backoff) = (grown(self.term, TERM), Duration::ZERO);
                 self.streams_end = now + self.term;

@@ -229,7 +229,7 @@ fn a_long_first_sync_is_no_pause() {
 #[test]
 fn flushes_that_only_streams_can_take_count_for_both_routes() {
     let mut node = at_start_of_trial(CAPPED_BYTES);
-    (0..1_000).for_each(|_| node.policy.note_lone(200_000));
+    (0..1_000).for_each(|_| node.policy.note_ungrouped_flush(200_000));
     node.run(CAPPED_BYTES, JAVA, 2.0);
     assert!(!node.policy.admits(JAVA.window, node.time()), "the other route was faster");
 }

@@ -3,7 +3,7 @@
 use super::gathering::Gathering;
 use super::policy::{Logged, StreamPolicy};
 use super::waiters::Waiters;
-use crate::durability::barrier::Seat;
+use crate::durability::barrier::Participant;
 use crate::limits::wal::STREAMS_MAX;
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -16,7 +16,7 @@ const STREAM_THREADS_MAX: usize = 16;
 pub(crate) struct Turn<T> {
     pub(crate) log: T,
     pub(crate) group: u64,
-    pub(crate) seat: Seat,
+    pub(crate) participant: Participant,
 }
 
 /// What a thread does next.
@@ -61,8 +61,8 @@ impl<T> StreamQueue<T> {
         self.policy.note_logged(sync, now);
     }
 
-    pub(crate) fn note_lone(&mut self, bytes: u64) {
-        self.policy.note_lone(bytes);
+    pub(crate) fn note_ungrouped_flush(&mut self, bytes: u64) {
+        self.policy.note_ungrouped_flush(bytes);
     }
 
     /// The logs that wait, oldest first.
@@ -95,7 +95,7 @@ impl<T> StreamQueue<T> {
 
     /// Starts a group of these logs, whatever the policy says, for a caller that takes all its
     /// turns.
-    pub(crate) fn impose(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
+    pub(crate) fn force_group(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
             self.logs += 1;
             self.gathering.push(id, 0, log);
@@ -140,9 +140,10 @@ impl<T> StreamQueue<T> {
         // A barrier must not count on threads that are stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
         self.unannounced = free.min(logs.len()) - 1;
-        let rows: Vec<_> = logs.chunks(free).map(|row| Seat::row(row.len())).collect();
-        let seated = logs.into_iter().zip(rows.into_iter().flatten());
-        self.turns.extend(seated.map(|(log, seat)| Turn { log, group, seat }));
+        let barriers: Vec<_> =
+            logs.chunks(free).map(|chunk| Participant::group(chunk.len())).collect();
+        let paired = logs.into_iter().zip(barriers.into_iter().flatten());
+        self.turns.extend(paired.map(|(log, participant)| Turn { log, group, participant }));
     }
 
     /// See [`Gathering::finish`].

@@ -64,7 +64,7 @@ pub struct RecordStream {
 
 /// Why a read gave no batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Halt {
+enum ReadStop {
     /// It has to be repeated on a thread that may wait.
     WouldBlock,
     /// The segment was removed, truncated or rewritten.
@@ -165,24 +165,24 @@ impl RecordStream {
         let batch_bytes = self.batch_bytes.min(self.unread());
         let capacity = (batch_bytes + BatchHeader::SIZE).next_multiple_of(2 * wanted);
         let mut piece = self.read(wanted, capacity, false);
-        if piece == Err(Halt::WouldBlock) {
+        if piece == Err(ReadStop::WouldBlock) {
             let mut stream = self.clone();
             let read = move || (stream.read(wanted, capacity, true), stream);
             if let Some(done) = spawn::blocking("streamed read", read).await {
                 (piece, *self) = done;
             }
         }
-        piece.unwrap_or_else(|halt| self.pad(halt))
+        piece.unwrap_or_else(|stop| self.pad(stop))
     }
 
     /// Reads and verifies whole batches, until they have `wanted` bytes. The buffer's `capacity`
     /// must hold `wanted` bytes, and also the next batch with the header after it.
-    fn read(&mut self, wanted: usize, capacity: usize, may_wait: bool) -> Result<Bytes, Halt> {
-        let files = self.files.upgrade().ok_or(Halt::Moved)?;
+    fn read(&mut self, wanted: usize, capacity: usize, may_wait: bool) -> Result<Bytes, ReadStop> {
+        let files = self.files.upgrade().ok_or(ReadStop::Moved)?;
         let file = match may_wait {
-            true => files.log().map_err(|_| Halt::Moved)?,
-            false if self.batch_bytes > WORKER_BATCH_BYTES_MAX => return Err(Halt::WouldBlock),
-            false => files.if_open(FileKind::Log).ok_or(Halt::WouldBlock)?,
+            true => files.log().map_err(|_| ReadStop::Moved)?,
+            false if self.batch_bytes > WORKER_BATCH_BYTES_MAX => return Err(ReadStop::WouldBlock),
+            false => files.if_open(FileKind::Log).ok_or(ReadStop::WouldBlock)?,
         };
         let is_pooled = capacity >= PIECE_BYTES;
         let mut buffer =
@@ -200,14 +200,14 @@ impl RecordStream {
         let piece = if is_pooled { self.buffers.lend(buffer) } else { Bytes::from(buffer) };
         // This is checked after the read, because a move is announced before it changes a byte.
         if self.moves.has_moved() && !Mutant::StreamIgnoresMoves.is_active() {
-            return Err(Halt::Moved);
+            return Err(ReadStop::Moved);
         }
         if verified.is_unread {
             files.note_miss();
         }
         if verified.bytes == 0 {
             let is_final = may_wait || !verified.is_unread;
-            return Err(if is_final { Halt::Irregular } else { Halt::WouldBlock });
+            return Err(if is_final { ReadStop::Irregular } else { ReadStop::WouldBlock });
         }
         let read = self.bytes.start..self.bytes.start + verified.bytes as u64;
         self.bytes.start = read.end;
@@ -274,15 +274,15 @@ impl RecordStream {
     }
 
     /// Ends the stream with as many bytes as it has left.
-    fn pad(&mut self, halt: Halt) -> Bytes {
+    fn pad(&mut self, stop: ReadStop) -> Bytes {
         let files = self.files.upgrade();
-        if let Some(files) = files.as_ref().filter(|_| halt == Halt::Irregular) {
+        if let Some(files) = files.as_ref().filter(|_| stop == ReadStop::Irregular) {
             // Otherwise each fetch before that batch would be padded again.
             files.set_irregular();
         }
         let path = files.map(|files| files.path(FileKind::Log));
         let offset = self.offsets.start;
-        purlin_base::info!(?path, %offset, cause = ?halt, "a fetch response ends early");
+        purlin_base::info!(?path, %offset, cause = ?stop, "a fetch response ends early");
         let padding = padding(offset, self.unread());
         self.bytes.start = self.bytes.end;
         padding

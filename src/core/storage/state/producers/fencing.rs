@@ -46,7 +46,7 @@ impl Producers {
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
         let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
-        Some(last < producer.void_upto(true))
+        Some(last < producer.aborted_below(true))
     }
 
     /// The first sequence and offset of the batch that opened the producer's transaction, if that
@@ -58,8 +58,10 @@ impl Producers {
     ) -> Option<(Sequence, Offset)> {
         let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
-        let first =
-            producer.batches.iter().find(|batch| batch.last_offset >= producer.void_upto(true))?;
+        let first = producer
+            .batches
+            .iter()
+            .find(|batch| batch.last_offset >= producer.aborted_below(true))?;
         (first.first_offset == start).then_some((first.first_sequence, start))
     }
 

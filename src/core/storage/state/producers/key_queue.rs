@@ -198,7 +198,7 @@ impl KeyQueue {
     }
 
     /// Sets the timestamp of the `count` newest entries.
-    pub(super) fn redate(&mut self, count: usize, timestamp: TimestampMs) {
+    pub(super) fn set_newest_timestamps(&mut self, count: usize, timestamp: TimestampMs) {
         let first = self.end - count;
         let mut kept = first % BLOCK_ENTRIES;
         for index in self.block_index(first)..self.blocks.len() {
@@ -256,7 +256,7 @@ mod tests {
                     21 => {
                         let count = random.below(model.len() as u64 + 1) as usize;
                         let time = TimestampMs([i64::MIN, -1, i64::MAX][id as usize % 3]);
-                        queue.redate(count, time);
+                        queue.set_newest_timestamps(count, time);
                         model.iter_mut().rev().take(count).for_each(|entry| entry.timestamp = time);
                     }
                     _ => assert_eq!(queue.pop(), model.pop_front().map(|entry| entry.id)),

@@ -82,7 +82,7 @@ impl Keys {
     pub(crate) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
         let index = self.count().saturating_sub(count_max.min(KEYS_PER_LOG_MAX));
         let Some(entry) = self.entries.iter_from(index).next() else { return 0 };
-        let since = now.0.saturating_sub(self.birth(index, &entry, count_max).0);
+        let since = now.0.saturating_sub(self.created_at(index, &entry, count_max).0);
         u32::try_from(since.max(0)).unwrap_or(u32::MAX)
     }
 
@@ -91,7 +91,7 @@ impl Keys {
     /// A restart or a new replica sees old keys again, which must not crowd out new ones. So a
     /// table that is more than half full dates those by the time in their batches, if that is
     /// earlier.
-    fn birth(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
+    fn created_at(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let left = self.count() - index;
         let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;
         match is_crowded && !entry.is_own && left > self.undated {
@@ -142,7 +142,7 @@ impl Keys {
         if !is_dated {
             self.undated += 1;
         } else if self.undated > 0 {
-            self.entries.redate(std::mem::take(&mut self.undated), batch.timestamp);
+            self.entries.set_newest_timestamps(std::mem::take(&mut self.undated), batch.timestamp);
         }
         self.listing.add(id);
         self.entries.push(&Entry {
@@ -187,7 +187,7 @@ impl Keys {
     /// Forgets the keys that have lived for `lifetime_ms`.
     pub(crate) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
         let is_old = |(index, entry): &(usize, Entry)| {
-            now.0.saturating_sub(self.birth(*index, entry, count_max).0) >= lifetime_ms
+            now.0.saturating_sub(self.created_at(*index, entry, count_max).0) >= lifetime_ms
         };
         let old = self.entries.iter_from(0).enumerate().take_while(is_old).count();
         (0..old).for_each(|_| self.remove_oldest());

@@ -119,7 +119,7 @@ impl Producer {
 
     /// The offset below which a batch counts as aborted. If the last marker's kind is unknown, a
     /// transactional client has no retry left for anything before its open transaction.
-    fn void_upto(&self, is_transactional: bool) -> Offset {
+    fn aborted_below(&self, is_transactional: bool) -> Offset {
         match self.aborted_upto {
             Offset::NONE if is_transactional => self.transaction_start.unwrap_or(Offset(i64::MAX)),
             known => known,
@@ -130,8 +130,8 @@ impl Producer {
     fn continues(&self, header: &BatchHeader) -> bool {
         let last = self.last_sequence();
         let expected = if last == Sequence::NONE { Sequence(0) } else { last.plus(1) };
-        let void_upto = self.void_upto(header.is_transactional());
-        let all_aborted = self.batches.back().is_none_or(|seen| seen.last_offset < void_upto);
+        let aborted_below = self.aborted_below(header.is_transactional());
+        let all_aborted = self.batches.back().is_none_or(|seen| seen.last_offset < aborted_below);
         header.base_sequence == expected || (header.base_sequence == Sequence(0) && all_aborted)
     }
 }
@@ -190,7 +190,7 @@ impl Producers {
             let repeated = producer.batches.iter().find(|seen| {
                 seen.first_sequence == header.base_sequence
                     && seen.last_sequence == header.last_sequence()
-                    && seen.last_offset >= producer.void_upto(header.is_transactional())
+                    && seen.last_offset >= producer.aborted_below(header.is_transactional())
             });
             if let Some(seen) = repeated {
                 return Ok(Some(*seen));
@@ -244,7 +244,7 @@ impl Producers {
             self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
         }
-        self.make_room(header.producer_id);
+        self.ensure_capacity(header.producer_id);
         self.awaited.remove(&header.producer_id);
         let producer =
             self.by_id.get_or_insert(header.producer_id, Producer::new(header.producer_epoch, now));
@@ -262,7 +262,7 @@ impl Producers {
             let aborted = marker.kind == ControlKind::Abort;
             producer.aborted_upto = match aborted {
                 true => header.next_offset(),
-                false => producer.void_upto(producer.transaction_start.is_some()),
+                false => producer.aborted_below(producer.transaction_start.is_some()),
             };
             let first_offset = producer.transaction_start.take()?;
             return Some(self.complete(header, first_offset, aborted));
@@ -340,7 +340,7 @@ impl Producers {
         }
     }
 
-    fn make_room(&mut self, id: ProducerId) {
+    fn ensure_capacity(&mut self, id: ProducerId) {
         if self.by_id.len() < PRODUCERS_PER_LOG_MAX || self.by_id.contains_key(&id) {
             return;
         }
@@ -359,7 +359,7 @@ impl Producers {
 
     /// Puts an older batch in front of a producer's window, of which a snapshot keeps only one.
     /// Batches must come newest first. Returns false when the window takes no more.
-    pub(crate) fn recall(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
+    pub(crate) fn prepend_batch(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else {
             return false;
         };

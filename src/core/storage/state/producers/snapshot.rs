@@ -54,7 +54,7 @@ impl Producers {
     /// batches open them again.
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
-            let wanted = producer.void_upto(true)..start;
+            let wanted = producer.aborted_below(true)..start;
             let batches = producer.batches.clone().into_iter();
             batches.filter(move |batch| wanted.contains(&batch.last_offset)).map(move |seen| Row {
                 id,

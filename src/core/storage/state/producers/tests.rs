@@ -224,7 +224,7 @@ fn windows_are_filled_again_behind_a_snapshot() {
     let mut restored = restore(&producers);
     assert!(check(&restored, &header(1, 0, 2, 1, 0)).is_err());
     for number in (0..4).rev() {
-        restored.recall(&header(1, 0, number, 1, i64::from(number)), NOW);
+        restored.prepend_batch(&header(1, 0, number, 1, i64::from(number)), NOW);
     }
     for number in 0..4 {
         let found = check(&restored, &header(1, 0, number, 1, 0)).expect("duplicate");

@@ -17,8 +17,8 @@ fn survives_a_lost_cancellation(mut node: Node, mut log: Log, later: impl Fn(&mu
     let path = node.wal_files().remove(0);
     let before = read_small(&node.fixture.disk, &path).expect("read").expect("exists");
     later(&mut log);
-    log.flush_now().expect("sync");
-    log.record_flushed();
+    log.flushing().flush_now().expect("sync");
+    log.durability().record_flushed();
     let acknowledged = stored(&log);
     drop(log);
     replace_small(&node.fixture.disk, &path, &before).expect("write");
@@ -81,7 +81,7 @@ fn a_cancelled_entry_does_not_reach_into_the_next_segment() {
 fn a_deleted_segment_or_directory_gets_its_logged_records_back() {
     for (synced, is_directory) in [(0, false), (0, true), (3, false), (3, true)] {
         let (mut node, log) = two_in_one_entry(synced);
-        log.record_flushed();
+        log.durability().record_flushed();
         let logged = stored(&log).split_off(synced);
         drop(log);
         match is_directory {
@@ -112,7 +112,7 @@ fn what_was_deleted_on_purpose_stays_deleted() {
     log.raise_log_start(Offset(2)).expect("delete");
     drop(log);
     node.start();
-    assert_eq!(node.open(0).segment_count(), 1);
+    assert_eq!(node.open(0).segments().len(), 1);
 
     let (mut node, log) = two_in_one_entry(0);
     drop(log);
@@ -128,7 +128,7 @@ fn a_bad_block_costs_only_its_entries_and_is_reported() {
     let mut node = Node::new();
     let mut log = node.open(0);
     produce(&mut log, 100);
-    log.record_flushed();
+    log.durability().record_flushed();
     drop(log);
     node.empty_segment(0);
     node.fixture.disk.make_unreadable(&node.wal_files()[0], 5000);

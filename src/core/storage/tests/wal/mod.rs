@@ -120,19 +120,19 @@ struct Target(Mutex<Log>);
 
 impl FlushTarget for Target {
     fn start_flush(&self) -> Option<FlushJob> {
-        self.0.lock().expect("lock").start_flush()
+        self.0.lock().expect("lock").flushing().start_flush()
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
-        let _ = self.0.lock().expect("lock").finish_flush(job, result);
+        let _ = self.0.lock().expect("lock").flushing().finish_flush(job, result);
     }
 
     fn start_segment_flush(&self) -> Option<FlushJob> {
-        self.0.lock().expect("lock").start_segment_flush()
+        self.0.lock().expect("lock").flushing().start_segment_flush()
     }
 
     fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
-        let job = self.0.try_lock().ok().and_then(|mut log| log.start_small_flush());
+        let job = self.0.try_lock().ok().and_then(|mut log| log.flushing().start_small_flush());
         job.map_or(Poll::Pending, |job| Poll::Ready(Some(job)))
     }
 }
@@ -159,7 +159,10 @@ fn one_sync_makes_the_small_flushes_of_all_logs_durable() {
     assert!(node.fixture.disk.changes() - before <= 4);
     for target in &targets {
         let log = target.0.lock().expect("lock");
-        assert_eq!((log.flushed_offset(), log.recovery_point()), (Offset(2), Offset(0)));
+        assert_eq!(
+            (log.flushed_offset(), log.durability().recovery_point()),
+            (Offset(2), Offset(0))
+        );
     }
     for seed in 0..5 {
         let mut node = node.crashed(seed);
@@ -215,7 +218,7 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
         }
         let is_flushed = |_| {
             std::thread::sleep(std::time::Duration::from_millis(1));
-            requested.iter().all(|target| target.0.lock().expect("lock").is_flushed())
+            requested.iter().all(|target| target.0.lock().expect("lock").durability().is_flushed())
         };
         assert!((0..30_000).any(is_flushed), "round {round}");
     }
@@ -226,7 +229,7 @@ fn the_basic_layout_does_not_use_it() {
     let node = Node::with(MetadataVersion::INITIAL, WalBounds::SIMULATED);
     let mut log = node.open(0);
     produce(&mut log, 10);
-    log.checkpoint().expect("checkpoint");
+    log.checkpointer().checkpoint().expect("checkpoint");
     for path in [PathBuf::from(WAL), dir_of(0).join("recovery-checkpoint")] {
         assert!(!node.fixture.disk.exists(&path).expect("look"));
     }
@@ -285,7 +288,10 @@ fn a_failed_background_sync_stops_its_log_and_keeps_the_entries() {
     for _ in 0..2 {
         assert!(node.shared.checkpoint_wal().is_err(), "a second sync would prove nothing");
     }
-    assert!(failing.has_failed_in_background() && failing.start_flush().is_none());
+    assert!(
+        failing.durability().has_failed_in_background()
+            && failing.flushing().start_flush().is_none()
+    );
     assert!(failing.failure().is_some());
     drop(failing);
     assert!(node.try_open(0, &node.fixture.hints).is_err());
@@ -360,7 +366,7 @@ fn corruption_costs_only_the_entry_that_it_touches_and_is_reported() {
     let mut log = written.open(0);
     append(&mut log, plain(40));
     flush(&mut log);
-    log.record_flushed();
+    log.durability().record_flushed();
     written.shared.sync_durable_offsets(|_, _| true).expect("sync");
     let synced_bytes = log.size_bytes();
     produce(&mut log, 5);
@@ -399,7 +405,7 @@ fn offline_tools_see_the_records_that_only_the_write_ahead_log_holds() {
     let node = Node::new();
     let mut log = node.open(0);
     produce(&mut log, 4);
-    log.record_flushed();
+    log.durability().record_flushed();
     drop(log);
     node.empty_segment(0);
     let changes = node.fixture.disk.changes();
@@ -423,10 +429,10 @@ fn recovery_reads_only_what_follows_the_checkpoint() {
         append(&mut log, idempotent(1, sequence, 1));
         flush(&mut log);
     }
-    log.checkpoint().expect("checkpoint");
+    log.checkpointer().checkpoint().expect("checkpoint");
     node.shared.checkpoint_wal().expect("checkpoint");
-    log.record_flushed();
-    node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
+    log.durability().record_flushed();
+    node.fixture.hints.flushed_checkpoint = Some(log.durability().recovery_point());
     let size = log.size_bytes();
     produce(&mut log, 2);
     let producers = log.producers();

@@ -3,7 +3,7 @@
 
 use super::super::compacting::{in_transaction, marker};
 use super::*;
-use crate::durability::barrier::Seat;
+use crate::durability::barrier::Participant;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::ControlKind;
 
@@ -56,10 +56,10 @@ impl Replica {
 
     fn flush(&mut self) -> Outcome {
         let log = self.log.as_mut().ok_or("closed")?;
-        if let Some(job) = self.job.take().or_else(|| log.start_flush()) {
+        if let Some(job) = self.job.take().or_else(|| log.flushing().start_flush()) {
             let result = job.run();
-            self.acked = log.finish_flush(job, result).map_err(text)?;
-            log.record_flushed();
+            self.acked = log.flushing().finish_flush(job, result).map_err(text)?;
+            log.durability().record_flushed();
         }
         Ok(())
     }
@@ -67,11 +67,11 @@ impl Replica {
     /// As a stream whose group has another log.
     fn flush_as_stream(&mut self) -> Outcome {
         let log = self.log.as_mut().ok_or("closed")?;
-        if let Some(job) = log.start_segment_flush() {
-            let seat = Seat::row(2).last();
-            let result = job.run_with(seat);
-            self.acked = log.finish_flush(job, result).map_err(text)?;
-            log.record_flushed();
+        if let Some(job) = log.flushing().start_segment_flush() {
+            let participant = Participant::group(2).last();
+            let result = job.run_with(participant);
+            self.acked = log.flushing().finish_flush(job, result).map_err(text)?;
+            log.durability().record_flushed();
         }
         Ok(())
     }
@@ -145,14 +145,16 @@ impl World {
             63..68 => replica.flush_as_stream(),
             68..73 => {
                 let log = replica.log.as_mut().ok_or("closed")?;
-                replica.job = replica.job.take().or_else(|| log.start_flush());
+                replica.job = replica.job.take().or_else(|| log.flushing().start_flush());
                 Ok(())
             }
             73..78 => {
                 let kept = replica.batches.len().saturating_sub(1 + rng.below(4) as usize);
                 replica.truncate(replica.batches[..kept].last().map_or(Offset::ZERO, |last| last.0))
             }
-            78..84 => replica.log.as_mut().ok_or("closed")?.checkpoint().map_err(text),
+            78..84 => {
+                replica.log.as_mut().ok_or("closed")?.checkpointer().checkpoint().map_err(text)
+            }
             84..89 => self.checkpoint(),
             89..91 => self.node.shared.sync_durable_offsets(|_, _| true).map_err(text),
             91 => self.recreate(number),
@@ -178,7 +180,7 @@ impl World {
                 }
                 let log = replica.log.as_mut().ok_or("closed")?;
                 log.segments.write_staged().map_err(text)?;
-                log.checkpoint().map_err(text)?;
+                log.checkpointer().checkpoint().map_err(text)?;
                 Err("crash".to_owned())
             }
             _ => Err("crash".to_owned()),
@@ -188,13 +190,13 @@ impl World {
     /// As a node does it.
     fn checkpoint(&mut self) -> Outcome {
         for log in self.replicas.iter_mut().filter_map(|replica| replica.log.as_mut()) {
-            log.checkpoint().map_err(text)?;
+            log.checkpointer().checkpoint().map_err(text)?;
         }
         self.node.shared.checkpoint_wal().map_err(text)?;
         for Replica { log, hints, .. } in &mut self.replicas {
             let log = log.as_ref().ok_or("closed")?;
-            log.record_flushed();
-            hints.flushed_checkpoint = Some(log.recovery_point());
+            log.durability().record_flushed();
+            hints.flushed_checkpoint = Some(log.durability().recovery_point());
         }
         Ok(())
     }
@@ -245,7 +247,7 @@ impl World {
         let last_size = log.segments.back().map_or(0, |last| last.size);
         self.resumed += usize::from(report.scanned_bytes < last_size);
         let log = replica.log.insert(log);
-        log.forget_missing_tail().map_err(text)?;
+        log.corruption_marks().forget_missing_tail().map_err(text)?;
         let mut at = Offset::ZERO;
         replica.batches.retain(|(next, _)| *next <= end);
         for (next, bytes) in &replica.batches {
@@ -288,7 +290,7 @@ impl World {
                 expected.append_as_follower(batch.clone(), Origin::Replica).expect("append");
             }
             let derived = |log: &Log| {
-                let aborted = log.aborted_transactions(Offset::ZERO, ALL).ok()?;
+                let aborted = log.segments().aborted_transactions(Offset::ZERO, ALL).ok()?;
                 let newest = log.segments.iter().map(|one| one.max().ok().map(|max| max.timestamp));
                 let newest = newest.collect::<Option<Vec<_>>>()?.into_iter().max();
                 let stable = log.last_stable_offset(log.log_end_offset());

@@ -103,7 +103,7 @@ fn a_disk_that_fills_up_rejects_a_batch_before_it_has_an_offset() {
         let is_rejected = matches!(error, Some(AppendError::DiskFull(_)));
         let end = log.log_end_offset();
         assert!(end > Offset(2), "reserved space takes batches");
-        is_rejected && log.flush_now().is_ok() && {
+        is_rejected && log.flushing().flush_now().is_ok() && {
             node.fixture.disk.set_capacity(2 * DISK_RESERVE_BYTES);
             node.recovered(1).log_end_offset() == end
         }
@@ -159,7 +159,7 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
     assert!(log.log_end_offset() >= Offset(3));
     log.truncate_to(Offset(3)).expect("truncate");
     append_in(&mut log, plain(2), 1);
-    log.flush_now().expect("flush");
+    log.flushing().flush_now().expect("flush");
     let expected = stored(&node);
     file.write_queued().expect("write");
     assert_eq!(stored(&node), expected);

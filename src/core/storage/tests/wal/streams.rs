@@ -34,7 +34,7 @@ impl Streams {
         loop {
             assert!(Instant::now() < self.deadline, "a flush or a change of route is overdue");
             std::thread::sleep(Duration::from_millis(10));
-            if count(|log| !log.is_flushed() && log.failure().is_none()) == 0 {
+            if count(|log| !log.durability().is_flushed() && log.failure().is_none()) == 0 {
                 return count(|log| {
                     log.member.iter().any(|member| member.unsynced_from().is_some())
                 });

@@ -1,0 +1,207 @@
+//! Writes a log's checkpoints, so that the next open has less to scan.
+//!
+//! Invariant: the recovery point covers only batches that are durable, along with all that is
+//! derived from them.
+
+use super::log::Log;
+use super::rebuild::Derived;
+use super::resume;
+use super::txn_index::TxnBasis;
+use crate::config::LogConfig;
+use crate::directory::log_dir::LogDir;
+use crate::directory::wal::Member;
+use crate::error::Error;
+use crate::file::access;
+use crate::segments::ledger::Ledger;
+use crate::segments::list::Segments;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::epochs::{self, Epochs};
+use crate::state::producers::Producers;
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::Offset;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// About twice what an idempotency key adds to the recovery checkpoint.
+const INTERVAL_BYTES_PER_KEY: usize = 112;
+
+/// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
+/// without it, and then returned to the log.
+#[derive(Debug)]
+#[must_use = "a log whose checkpoint job is lost never writes its epochs again"]
+pub struct CheckpointJob {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// The text of the epochs' file, and their version.
+    epochs: Option<(String, u64)>,
+    resume: Option<Vec<u8>>,
+}
+
+impl CheckpointJob {
+    /// Writes both files. Only the leader epoch checkpoint is synced.
+    ///
+    /// # Errors
+    /// I/O errors, which the caller must pass to `Checkpointer::finish_checkpoint`.
+    pub fn run(&self) -> io::Result<()> {
+        if let Some(bytes) = &self.resume
+            && let Err(error) = resume::write(&*self.disk, &self.dir, bytes)
+        {
+            purlin_base::debug!(%error, dir = %self.dir.display(), "no recovery checkpoint was written");
+        }
+        let Some((text, _)) = &self.epochs else { return Ok(()) };
+        access::replace_small(&*self.disk, &self.dir.join(epochs::FILE), text.as_bytes())
+    }
+}
+
+/// Saves what a log derives from its batches: indexes, leader epochs and the recovery checkpoint.
+/// It changes no batch, and cannot fail the log.
+#[derive(Debug)]
+pub struct Checkpointer<'a> {
+    dir: &'a LogDir,
+    config: &'a LogConfig,
+    member: &'a Option<Arc<Member>>,
+    segments: &'a mut Segments,
+    epochs: &'a mut Epochs,
+    checkpoints: &'a mut Checkpoints,
+    corruption: &'a mut Ledger,
+    producers: &'a mut Producers,
+    txn_basis: &'a mut TxnBasis,
+    unsynced: &'a mut Unsynced,
+    tail: &'a Tail,
+}
+
+impl Log {
+    /// Starts and finishes checkpoints.
+    pub fn checkpointer(&mut self) -> Checkpointer<'_> {
+        let Self {
+            dir,
+            config,
+            member,
+            segments,
+            epochs,
+            checkpoints,
+            corruption,
+            producers,
+            txn_basis,
+            unsynced,
+            tail,
+            ..
+        } = self;
+        Checkpointer {
+            dir,
+            config,
+            member,
+            segments,
+            epochs,
+            checkpoints,
+            corruption,
+            producers,
+            txn_basis,
+            unsynced,
+            tail,
+        }
+    }
+}
+
+impl Checkpointer<'_> {
+    /// Writes the buffered index entries, and rebuilds the indexes that reads found corrupt.
+    /// Returns a job for the leader epochs and the recovery checkpoint, if they are stale and no
+    /// job is writing them.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
+        self.dir.check_failure()?;
+        let active = self.segments.active();
+        // An idle log opens no file.
+        if active.positions.has_waiting() || active.times.has_waiting() {
+            active.write_waiting();
+        }
+        self.corruption.settle_and_save(self.segments, self.dir)?;
+        self.segments.repair_indexes(self.config)?;
+        self.derived().update_txn_checksums();
+        if self.checkpoints.is_writing() {
+            return Ok(None);
+        }
+        // A log without records has nothing to recover, and its first file would cost two syncs.
+        let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
+        let is_due = self.epochs.dirty && !is_unused;
+        // Guessed epochs may be written only after the record that they are guesses.
+        if is_due && !self.corruption.is_saved() {
+            return Ok(None);
+        }
+        let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
+        let resume = self.next_recovery_checkpoint();
+        if epochs.is_none() && resume.is_none() {
+            return Ok(None);
+        }
+        self.checkpoints.begin_writing();
+        let disk = Arc::clone(&self.dir.disk);
+        let dir = self.dir.to_path_buf();
+        Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
+    }
+
+    /// Takes note of a checkpoint that ended. The recovery point may have moved.
+    ///
+    /// # Errors
+    /// The error in `result`. The epochs' file then has its old or its new content, and will be
+    /// written again.
+    pub fn finish_checkpoint(
+        &mut self,
+        job: &CheckpointJob,
+        result: io::Result<()>,
+    ) -> Result<(), Error> {
+        self.checkpoints.end_writing();
+        result.map_err(Error::io(&job.dir.join(epochs::FILE)))?;
+        if let Some((text, version)) = &job.epochs {
+            self.checkpoints.note_epochs(text.as_bytes());
+            self.epochs.saved(*version);
+        }
+        Ok(())
+    }
+
+    /// Runs a whole checkpoint, and blocks until it is done.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn checkpoint(&mut self) -> Result<(), Error> {
+        let Some(job) = self.start_checkpoint()? else { return Ok(()) };
+        let result = job.run();
+        self.finish_checkpoint(&job, result)
+    }
+
+    /// Writes the leader epochs without a job, for a log that is closing.
+    pub(super) fn write_epochs(&mut self) -> Result<(), Error> {
+        let path = self.dir.join(epochs::FILE);
+        let text = self.epochs.encode();
+        access::replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
+        self.checkpoints.note_epochs(text.as_bytes());
+        self.epochs.saved(self.epochs.version());
+        Ok(())
+    }
+
+    /// The next recovery checkpoint, if enough was appended. The indexes must be written.
+    fn next_recovery_checkpoint(&mut self) -> Option<Vec<u8>> {
+        // That file holds every idempotency key, and should cost less than the records that it
+        // covers.
+        let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
+        let interval =
+            self.dir.wal_for(self.member.as_ref())?.bounds.resume_interval_bytes.max(key_bytes);
+        self.derived().note_txn_indexes();
+        let active = self.segments.back()?;
+        let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
+        if !is_due || !self.corruption.is_empty() || self.producers.is_undecided() {
+            return None;
+        }
+        resume::capture(self.segments, self.producers, self.checkpoints)
+    }
+
+    fn derived(&mut self) -> Derived<'_> {
+        let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
+        let is_compacted = config.compact;
+        Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
+    }
+}

@@ -1,0 +1,164 @@
+//! How much of a log is durable, and what `durable-offsets` records about that.
+
+use super::log::Log;
+use crate::directory::log_dir::LogDir;
+use crate::directory::wal::{Entry, EntryLocation, Member};
+use crate::durability::offsets::Durable;
+use crate::error::Error;
+use crate::flush::DurableUpdate;
+use crate::segments::list::Segments;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::epochs::Epochs;
+use crate::state::moves::Moves;
+use crate::state::tail::Tail;
+use crate::state::unsynced::Unsynced;
+use purlin_base::types::{LeaderEpoch, Offset};
+use std::io;
+use std::sync::Arc;
+
+/// A read-only view of what a log has made durable, and of what still awaits a flush.
+#[derive(Debug)]
+pub struct Durability<'a> {
+    pub(super) dir: &'a LogDir,
+    pub(super) member: &'a Option<Arc<Member>>,
+    pub(super) segments: &'a Segments,
+    pub(super) unsynced: &'a Unsynced,
+    pub(super) epochs: &'a Epochs,
+    pub(super) checkpoints: &'a Checkpoints,
+    pub(super) tail: &'a Tail,
+    pub(super) moves: &'a Moves,
+}
+
+impl Log {
+    /// What is durable, and what awaits a flush.
+    #[must_use]
+    #[inline]
+    pub fn durability(&self) -> Durability<'_> {
+        let Self { dir, member, segments, unsynced, epochs, checkpoints, tail, moves, .. } = self;
+        Durability { dir, member, segments, unsynced, epochs, checkpoints, tail, moves }
+    }
+}
+
+impl Durability<'_> {
+    /// Whether [`crate::Flushing::start_flush`] has nothing to sync and no failure to report.
+    pub fn is_flushed(&self) -> bool {
+        !self.needs_flush() && self.dir.failure().is_none() && !self.has_failed_in_background()
+    }
+
+    /// Whether a flush or a checkpoint is under way: started, and not finished.
+    #[must_use]
+    pub fn is_flushing(&self) -> bool {
+        self.unsynced.in_flight().is_some() || self.checkpoints.is_writing()
+    }
+
+    /// The offset up to which the flush in flight will make the log durable. A truncation lowers
+    /// that.
+    pub fn flush_in_flight(&self) -> Option<Offset> {
+        self.unsynced.in_flight()
+    }
+
+    /// The bytes that were appended since the last flush began.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.unsynced.bytes()
+    }
+
+    /// Whether a background sync has failed, which the next flush reports.
+    pub fn has_failed_in_background(&self) -> bool {
+        self.dir.failure().is_none()
+            && self.member.as_ref().is_some_and(|member| member.failure().is_some())
+    }
+
+    /// The offset from which recovery must read batches after a crash. All before it is durable,
+    /// derived state included, so a checkpoint file may record it.
+    #[must_use]
+    pub fn recovery_point(&self) -> Offset {
+        let unsaved = self.epochs.unsaved_from();
+        let unsynced = self.member.as_ref().and_then(|member| member.unsynced_from());
+        let points =
+            unsaved.map(|from| from.max(self.segments.start())).into_iter().chain(unsynced);
+        points.fold(self.segments.flushed(), Offset::min)
+    }
+
+    /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
+    pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
+        if self.dir.failure().is_some() || !self.dir.has_full_layout() {
+            return None;
+        }
+        let synced = self.unsynced.in_flight().filter(|_| is_synced);
+        let flushed =
+            synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
+        Some(DurableUpdate {
+            shared: Arc::clone(&self.dir.shared),
+            key: self.dir.key?,
+            entry: Durable {
+                start: self.segments.start(),
+                first_base: self
+                    .segments
+                    .get(self.segments.index_of(self.segments.start()))?
+                    .base(),
+                flushed,
+                last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
+                recovery_point: self.recovery_point(),
+                epochs_crc: self.checkpoints.epochs_crc(),
+            },
+            moves: self.moves.watch(),
+        })
+    }
+
+    /// Records the flushed offset.
+    pub(crate) fn record_flushed(&self) {
+        if let Some(update) = self.durable_update(false) {
+            update.write();
+        }
+    }
+
+    /// Raises the log start in `durable-offsets`, before the offsets below it are deleted.
+    pub(crate) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
+        let first_base = self.segments[self.segments.index_of(start)].base();
+        self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
+    }
+
+    pub(super) fn needs_flush(&self) -> bool {
+        self.segments.flushed() < self.segments.end()
+            || self.unsynced.has_files_or_names()
+            || self.segments.iter().any(|segment| segment.dirty)
+    }
+
+    /// Whether some records are durable only in the write-ahead log.
+    pub(super) fn is_logged(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
+    }
+
+    /// Whether the error is a missing file whose records only the write-ahead log can restore.
+    /// Only a restart replays that, so reopening the log would not help.
+    pub(super) fn needs_replay(&self, error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::NotFound && self.is_logged()
+    }
+
+    /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
+    /// all that changed: replay restores nothing else.
+    pub(super) fn wal_entry(&self) -> Option<Entry> {
+        let wal = self.dir.wal_for(self.member.as_ref())?;
+        let mut newest_first = self.segments.iter().rev();
+        let active = newest_first.next()?;
+        let bytes = self.unsynced.only_appends()?;
+        let is_small_append = (1..=wal.bounds.entry_bytes_max).contains(&bytes)
+            && newest_first.all(|sealed| !sealed.dirty);
+        if !is_small_append || wal.is_full() {
+            return None;
+        }
+        let batches =
+            self.tail.read(self.segments.flushed(), self.segments.end(), usize::MAX, true)?;
+        if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != bytes {
+            return None;
+        }
+        let location = EntryLocation {
+            from: self.segments.flushed(),
+            upto: self.segments.end(),
+            segment: active.base(),
+            position: active.size.checked_sub(bytes)?,
+            epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
+        };
+        self.member.as_ref()?.entry(active.files.pinned()?, location, batches)
+    }
+}
