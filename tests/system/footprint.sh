@@ -28,7 +28,7 @@ now_us() { echo "${EPOCHREALTIME/[^0-9]/}"; }
 best_us=
 for ((turn = 1; turn <= starts; turn++)); do
     began_us=$(now_us)
-    start_node "$turn" "$binary" node init --data-dir "data-$turn" --kafka 127.0.0.1:0 --rpc 127.0.0.1:0 --admin 127.0.0.1:0
+    start_node --ports 0 "$turn" "$binary" node init --data-dir "data-$turn"
     node=$!
     ready_us=$(($(now_us) - began_us))
     if [[ -z $best_us ]] || ((ready_us < best_us)); then best_us=$ready_us; fi

@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
+import { launch, nodeWords } from '../../support/scripts/purlin_node.mjs'
 
 // If any of these became markup, it would leave an element with the id `injected`, or set a global.
 export const MARKUP = {
@@ -27,7 +27,6 @@ function order() {
   const value = { order: serial, customer: pick(['ada', 'grace', 'edsger', 'barbara']), total: (serial * 37 % 20000) / 100, items: [{ sku: `A-${serial % 977}`, quantity: 1 + serial % 3 }], gift: serial % 7 === 0 }
   return { key: `order-${serial}`, value: JSON.stringify(value), headers: [{ key: 'source', value: pick(['web', 'app']) }] }
 }
-const fieldsOf = (line) => Object.fromEntries(line.split(' ').map((word) => word.split('=')))
 const jsonl = (records) => records.map((record) => `${JSON.stringify(record)}\n`).join('')
 
 export class Cluster {
@@ -43,7 +42,7 @@ export class Cluster {
   }
 
   #spawn(words, stdio) {
-    const env = { ...process.env, TMPDIR: this.folder, ...(!['node', 'dev'].includes(words[0]) && { PURLIN_BOOTSTRAP: this.bootstrap }) }
+    const env = { ...process.env, TMPDIR: this.folder, PURLIN_BOOTSTRAP: this.bootstrap }
     const child = spawn(this.binary, words, { stdio, env, cwd: this.folder })
     this.#children.add(child)
     child.stdin?.on('error', () => {})
@@ -58,8 +57,7 @@ export class Cluster {
   async startNode(id, extra = []) {
     const known = this.nodes[id - 1]
     const how = known ? ['start'] : id === 1 ? ['init'] : ['join', '--seed', this.nodes[0].rpc]
-    const ports = ['kafka', 'rpc', 'admin', 'http'].flatMap((port) => [`--${port}`, known?.[port] ?? '127.0.0.1:0'])
-    const words = ['node', ...how, '--data-dir', `node-${id}`, '--rack', `zone-${'abc'[id - 1]}`, ...ports, ...extra]
+    const words = nodeWords({ how, data: `node-${id}`, rack: `zone-${'abc'[id - 1]}`, addresses: known, flags: extra })
     await this.#launch(id, words, 'ready ')
   }
 
@@ -70,14 +68,11 @@ export class Cluster {
 
   /** Runs `purlin WORDS` as node `id` until a line starts with `last`, and returns the rest of that line. */
   async #launch(id, words, last) {
-    const child = this.#spawn(words, ['ignore', 'pipe', 'pipe'])
-    let log = ''
-    child.stderr.on('data', (text) => (log = (log + text).slice(-4000)))
-    for await (const line of createInterface(child.stdout)) {
-      if (line.startsWith('ready ')) this.nodes[id - 1] = { ...fieldsOf(line), child }
-      if (line.startsWith(last)) return line.slice(last.length)
-    }
-    throw new Error(`node ${id} did not start:\n${log}`)
+    const { child, started } = launch({ binary: this.binary, words, folder: this.folder, until: last })
+    this.#children.add(child)
+    const { ready, rest } = await started
+    if (ready) this.nodes[id - 1] = { ...ready, child }
+    return rest
   }
 
   async kill(id) {

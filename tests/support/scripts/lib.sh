@@ -219,15 +219,30 @@ enter_scratch() {
     export XDG_CONFIG_HOME=$scratch/config
 }
 
-# launch_node NAME COMMAND... runs a node in the background, with its output in NAME.out and NAME.err. $! is its process id.
-launch_node() {
-    : >"$1.out"
-    "${@:2}" >"$1.out" 2>>"$1.err" &
-}
-
-# start_node NAME COMMAND... launches a node, and returns as soon as it is ready.
+# start_node [OPTION]... NAME COMMAND... runs a node in the background, and returns as soon as it is ready.
+# Its output is in NAME.out and NAME.err, and $! is its process id.
+#   --ports FIRST   adds three loopback addresses, on the ports from FIRST; with 0 the kernel chooses them
+#   --no-wait       returns at once, for nodes that need each other to become ready
 start_node() {
-    launch_node "$@"
+    local addresses=() waits=1 flag port
+    while [[ $1 == --* ]]; do
+        case $1 in
+        --ports)
+            port=$2
+            for flag in --kafka --rpc --admin; do
+                addresses+=("$flag" "127.0.0.1:$port")
+                port=$((port ? port + 1 : 0))
+            done
+            shift
+            ;;
+        --no-wait) waits=0 ;;
+        *) fail "start_node has no option $1" ;;
+        esac
+        shift
+    done
+    : >"$1.out"
+    "${@:2}" "${addresses[@]}" >"$1.out" 2>>"$1.err" &
+    ((waits)) || return 0
     { timeout 60 tail --lines +1 --follow --pid $! "$1.out" || true; } | grep -q '^ready ' ||
         fail "no ready line from ${*:2}"$'\n'"$(<"$1.err")"
 }

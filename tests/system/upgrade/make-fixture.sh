@@ -23,10 +23,8 @@ base=$((10500 + 30 * ${#releases[@]}))
 bootstrap=127.0.0.1:$((base + 3))
 pids=()
 launch() {
-    local port=$((base + 3 * $1))
     # Nothing may expire, however old the fixture gets.
-    start_node "$1" "$binary" node "${@:2}" --data-dir "node-$1" \
-        --kafka "127.0.0.1:$port" --rpc "127.0.0.1:$((port + 1))" --admin "127.0.0.1:$((port + 2))" \
+    start_node --ports $((base + 3 * $1)) "$1" "$binary" node "${@:2}" --data-dir "node-$1" \
         --set log.retention.ms=-1 --set offsets.retention.minutes=2147483647
     pids[$1]=$!
 }

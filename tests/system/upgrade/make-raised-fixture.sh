@@ -19,7 +19,7 @@ purlin() { "$released" "$@" -b 127.0.0.1:10903; }
 # No node is ready without a quorum, so all start at once.
 pids=()
 for node in 1 2 3; do
-    launch_node "$node" "$released" node start --data-dir "node-$node" --set transaction.state.log.num.partitions=3
+    start_node --no-wait "$node" "$released" node start --data-dir "node-$node" --set transaction.state.log.num.partitions=3
     pids+=($!)
 done
 eventually purlin cluster health
