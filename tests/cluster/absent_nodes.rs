@@ -175,7 +175,7 @@ fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_nod
     let folder = scratch("witnesses-");
     let seed = cluster.node(3).ready().rpc.clone();
     let location = NodeLocation::loopback(&folder.path().join("4"));
-    roll_back(cluster.with(Node::start_at(location, &["join", "--seed", &seed], vec![])), &copy);
+    roll_back(cluster.with(Node::at(location).start(&["join", "--seed", &seed])), &copy);
 }
 
 // CI has this in `clean_stops_end_only_the_waits_that_rest_on_silence` and
@@ -185,11 +185,9 @@ fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_nod
 fn soak_voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     let folder = scratch("witnesses-");
     let start = |name: &str, how: &[&str]| {
-        Node::start_at(
-            NodeLocation::loopback(&folder.path().join(name)),
-            how,
-            vec![format!("--set={COLD_START}=all")],
-        )
+        Node::in_dir(&folder.path().join(name))
+            .flags(vec![format!("--set={COLD_START}=all")])
+            .start(how)
     };
     let first = start("1", &["init"]);
     let seed = first.ready().rpc.clone();

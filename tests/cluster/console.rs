@@ -5,7 +5,7 @@ pub mod posts;
 use crate::common::cluster::Cluster;
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::wait::Wait;
-use crate::common::{Node, NodeLocation, http_get, now_ms, scratch};
+use crate::common::{Node, http_get, now_ms, scratch};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::CertificateDer;
@@ -301,7 +301,7 @@ fn a_login_sees_what_its_acls_allow_on_every_node() {
     let start = |name: &str, how: &[&str]| {
         let few = ["offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2"];
         let extra = few.iter().flat_map(|setting| ["--set", setting]).map(String::from).collect();
-        Node::start_at(NodeLocation::loopback(&folder.path().join(name)), how, extra)
+        Node::in_dir(&folder.path().join(name)).flags(extra).start(how)
     };
     let first = start("1", &["init", "--secure"]);
     let admin = |line: &str, input: &str| {

@@ -5,7 +5,7 @@ use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::mirror::Pair;
 use crate::common::ports::Ports;
 use crate::common::shell::Output;
-use crate::common::{Node, NodeLocation, binary, node, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use crate::recovery::snapshot;
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
@@ -33,13 +33,13 @@ fn seeds(ports: &[Ports]) -> String {
 /// Starts a node as a service does, with one command line for every start.
 fn serve(dir: &Path, ports: Ports, seeds: &str) -> Node {
     let how = ["join", "--or-start", "--seed", seeds];
-    Node::start_on(&binary(), ports, NodeLocation::loopback(dir), &how, Vec::new())
+    Node::in_dir(dir).ports(ports).start(&how)
 }
 
 /// As [`serve`], for a start that must be refused for good.
 fn assert_barred(dir: &Path, ports: &Ports, seeds: &str) -> String {
     let output =
-        finish(&mut node::command_on(ports, dir, &["join", "--or-start", "--seed", seeds]));
+        finish(&mut Node::in_dir(dir).command_on(ports, &["join", "--or-start", "--seed", seeds]));
     assert!(output.code == 2 && output.all().contains("barred as a copy"), "{}", output.all());
     output.all()
 }
@@ -136,8 +136,7 @@ fn soak_nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided()
     let home = scratch("moves-");
     let dirs: Vec<PathBuf> = (1..=3).map(|id| home.path().join(format!("node-{id}"))).collect();
     let locations = dirs.iter().map(|dir| NodeLocation::loopback(dir)).collect();
-    let mut old =
-        Cluster::start_plan(crate::common::cluster::Plan { locations, extra: Vec::new() });
+    let mut old = Cluster::at(locations).start();
     old.fill_with("t", &[1, 2, 3], RECORDS);
     let old_image = image(old.node(3));
     old.produce("t", "three\n");
@@ -198,7 +197,7 @@ fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
     let [kafka, advertised_rpc, _] = ports.addresses(IP);
     let flags = ["--advertise", &kafka, "--advertise-rpc", &advertised_rpc].map(str::to_owned);
     let location = NodeLocation::loopback(&home.path().join("original"));
-    let mut original = Node::start_on(&binary(), ports, location, &["init"], flags.to_vec());
+    let mut original = Node::at(location).ports(ports).flags(flags.to_vec()).start(&["init"]);
     let copy = image(&original);
     let ports = Ports::reserve();
     let seed = rpc(&ports);
@@ -210,14 +209,11 @@ fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
     assert!(refusal.contains("purlin node separate"), "{refusal}");
     decide("separate", &copy, &["--yes"]);
     let [own_kafka, ..] = ports.addresses(IP);
-    let kept = finish(&mut node::command_on(
-        &ports,
-        &copy,
-        &["start", "--advertise-rpc", &advertised_rpc],
-    ));
+    let kept = finish(
+        &mut Node::in_dir(&copy).command_on(&ports, &["start", "--advertise-rpc", &advertised_rpc]),
+    );
     assert!(kept.code == 2 && kept.all().contains("its own --advertise"), "{}", kept.all());
-    let staging =
-        Node::start_on(&binary(), ports, NodeLocation::loopback(&copy), &["start"], Vec::new());
+    let staging = Node::in_dir(&copy).ports(ports).start(&["start"]);
     let nodes = well_text(&mut purlin_at(staging.bootstrap(), &["node", "list"]));
     assert!(nodes.contains(&own_kafka) && !nodes.contains(&kafka), "{nodes}");
 }
@@ -232,7 +228,7 @@ fn a_separated_copy_of_a_standby_leaves_the_source_alone() {
     pair.run("a topic create t -p 1; put a 1 2; mirror; m verify");
     let copy = image(&standby);
     decide("separate", &copy, &["--yes"]);
-    let staging = Node::start_at(NodeLocation::loopback(&copy), &["start"], Vec::new());
+    let staging = Node::in_dir(&copy).start(&["start"]);
     Pair::new(source.bootstrap(), staging.bootstrap(), "t").run(
         r#"put a 3; soon put b staged; is '1 2 staged' values b
         m describe -o json >described; is 0 awk -v source="$A" 'index($0, source) { n++ } END { print n + 0 }' described

@@ -1,11 +1,11 @@
 //! What a node exposes or misreads at its first start, with the settings that people deploy.
 
 use crate::common::commands::finish;
-use crate::common::node::{command_on, spawn};
+use crate::common::node::spawn;
 use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::Wait;
-use crate::common::{Node, NodeLocation, purlin, scratch};
+use crate::common::{Node, purlin, scratch};
 use std::path::Path;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ fn the_images_health_check_needs_no_login_and_fails_unless_the_node_is_ready() {
     for how in [&["init"][..], &["init", "--secure"][..]] {
         let folder = scratch("deployment-");
         let data = folder.path().join("data");
-        let mut node = Node::start_at(NodeLocation::loopback(&data), how, Vec::new());
+        let mut node = Node::in_dir(&data).start(how);
         WAIT.until("a healthy container", || health_check(&data, &[]).success);
         node.kill_nine();
         let down = health_check(&data, &[]);
@@ -104,7 +104,8 @@ fn the_images_health_check_needs_no_login_and_fails_unless_the_node_is_ready() {
     let absent = Ports::reserve();
     let [_, seed, _] = absent.addresses("127.0.0.1");
     let [_, _, admin] = own.addresses("127.0.0.1");
-    let mut join = command_on(&own, &data, &["join", "--or-start", "--seed", seed.as_str()]);
+    let mut join =
+        Node::in_dir(&data).command_on(&own, &["join", "--or-start", "--seed", seed.as_str()]);
     let _joining = spawn(&mut join, &folder.path().join("log"));
     WAIT.until("the reason why the node is not ready", || {
         let output = health_check(&data, &["--admin", admin.as_str()]);

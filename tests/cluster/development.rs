@@ -42,7 +42,7 @@ fn the_variable_of_the_unit_tests_plants_no_bug_in_a_node() {
     let within = ["env", "PURLIN_TEST_MUTANT=ExtensionsUndecodable"].map(String::from).into();
     let first = Node::init(&[]);
     let location = NodeLocation { within, ..NodeLocation::loopback(folder.path()) };
-    let second = Node::start_at(location, &["join", "--seed", &first.ready().rpc], Vec::new());
+    let second = Node::at(location).start(&["join", "--seed", &first.ready().rpc]);
     let create = ["topic", "create", "orders", "-r", "2", "--config", "retention.ms=5000"];
     well_text(&mut purlin_at(first.bootstrap(), &create));
     eventually("its replica", || second.data().join("logs/orders-0").exists().then_some(()));

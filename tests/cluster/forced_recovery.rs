@@ -4,7 +4,7 @@ use crate::common::cluster::{Cluster, id_of};
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::ports::Ports;
 use crate::common::shell::Output;
-use crate::common::{Node, NodeLocation, binary, purlin};
+use crate::common::{Node, NodeLocation, purlin};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Seek as _, Write as _};
@@ -60,7 +60,7 @@ fn files(dir: &Path, found: &mut BTreeMap<PathBuf, Vec<u8>>) {
 }
 
 fn start(dir: &Path, how: &[&str]) -> Node {
-    Node::start_at(NodeLocation::loopback(dir), how, Vec::new())
+    Node::in_dir(dir).start(how)
 }
 
 fn wait_for_factors(cluster: &Cluster, factors: &[usize]) {
@@ -185,7 +185,7 @@ fn all_nodes_return_at_new_addresses() {
     let nodes = std::thread::scope(|scope| {
         let start = |(node, ports): (&Node, Ports)| {
             let location = NodeLocation::loopback(node.data());
-            scope.spawn(move || Node::start_on(&binary(), ports, location, &how, Vec::new()))
+            scope.spawn(move || Node::at(location).ports(ports).start(&how))
         };
         let starting: Vec<_> = old.nodes().iter().zip(ports).map(start).collect();
         starting.into_iter().map(|node| node.join().unwrap()).collect::<Vec<Node>>()

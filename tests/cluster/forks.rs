@@ -69,7 +69,7 @@ fn health_names_the_intact_voter_and_its_advice_recovers_the_records() {
     let location =
         crate::common::NodeLocation::loopback(&cluster.node(2).data().with_extension("new"));
     let seed = cluster.node(1).ready().rpc.clone();
-    let mut cluster = cluster.with(Node::start_at(location, &["join", "--seed", &seed], vec![]));
+    let mut cluster = cluster.with(Node::at(location).start(&["join", "--seed", &seed]));
     cluster.wait_until("the new replica", LIMIT, |view| {
         let now = &view[&("t".to_owned(), 0)];
         now.is_whole() && !now.replicas.contains(&2)

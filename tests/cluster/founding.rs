@@ -3,16 +3,16 @@
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
 use crate::common::wait::eventually;
-use crate::common::{node, purlin, scratch, try_http_get};
+use crate::common::{Node, node, purlin, scratch, try_http_get};
 use std::time::Duration;
 
 /// Machines that share one command line, as in the installation guide.
-struct Site {
+struct Machines {
     folder: tempfile::TempDir,
     ports: Vec<Ports>,
 }
 
-impl Site {
+impl Machines {
     fn of(count: usize) -> Self {
         Self { folder: scratch("founding-"), ports: (0..count).map(|_| Ports::reserve()).collect() }
     }
@@ -26,7 +26,7 @@ impl Site {
             (0..self.ports.len()).map(|seed| self.addresses(seed)[1].clone()).collect();
         let data = self.folder.path().join(machine.to_string());
         let mut command =
-            node::command_on(&self.ports[machine], &data, &Vec::from_iter(how.split(' ')));
+            Node::in_dir(&data).command_on(&self.ports[machine], &Vec::from_iter(how.split(' ')));
         command.args(["--seed", &seeds.join(","), "--advertise-rpc", &seeds[machine]]);
         node::spawn(&mut command, &data.with_extension("log"))
     }
@@ -67,7 +67,7 @@ const SHARED: &str = "join --or-start --or-init";
 #[test]
 #[ignore = "tests/tier long"]
 fn a_first_node_on_a_new_disk_waits_for_its_seeds_and_joins_their_cluster() {
-    let site = Site::of(3);
+    let site = Machines::of(3);
     let first = site.start(0, SHARED);
     site.assert_waits(0);
     // Two of three are a majority.
@@ -92,7 +92,7 @@ fn a_first_node_on_a_new_disk_waits_for_its_seeds_and_joins_their_cluster() {
 #[test]
 fn a_sole_seed_creates_its_cluster_at_once() {
     for how in [SHARED, "init"] {
-        let site = Site::of(1);
+        let site = Machines::of(1);
         let _node = site.start(0, how);
         site.await_cluster(0);
     }
@@ -101,7 +101,7 @@ fn a_sole_seed_creates_its_cluster_at_once() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_node_that_waits_to_join_outlasts_a_late_first_node() {
-    let site = Site::of(2);
+    let site = Machines::of(2);
     let _second = site.start(1, SHARED);
     assert!(site.await_line(1, &["no node admitted"]).contains("trying again"));
     // The first node has begun to join a cluster that is gone since.
@@ -116,7 +116,7 @@ fn a_node_that_waits_to_join_outlasts_a_late_first_node() {
 #[test]
 #[ignore = "tests/tier long"]
 fn of_two_nodes_that_would_each_create_a_cluster_only_one_does() {
-    let site = Site::of(2);
+    let site = Machines::of(2);
     let _first = site.start(0, "init");
     site.assert_waits(0);
     let _second = site.start(1, "init");

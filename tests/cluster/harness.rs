@@ -2,10 +2,9 @@
 //! and has to be found; and one node under load without any fault gives a history without fault.
 
 use crate::common::cluster::Cluster;
-use crate::common::history::{
-    Fault, History, Id, Outcome, Reading, Sent, Watermark, latencies_us, longest_gap_us, percentile,
-};
-use crate::common::load::{Plan, Run};
+use crate::common::load::latency::{latencies_us, longest_gap_us, percentile};
+use crate::common::load::{History, Id, Outcome, Plan, Reading, Run, Sent, Watermark};
+use purlin_torture::{Anomaly, Finding};
 use std::time::Duration;
 
 const ID: Id = Id { producer: 0, number: 0 };
@@ -47,16 +46,17 @@ fn sound() -> History {
 }
 
 /// The faults of a sound history after one change.
-fn after(change: impl FnOnce(&mut History)) -> Vec<Fault> {
+fn after(change: impl FnOnce(&mut History)) -> Vec<Finding> {
     let mut history = sound();
     assert_eq!(history.faults(), [], "the history is sound before it is changed");
     change(&mut history);
     history.faults()
 }
 
-/// Fails unless one of the faults is of the kind.
-fn finds(faults: &[Fault], what: &str, kind: fn(&Fault) -> bool) {
-    assert!(faults.iter().any(kind), "{what} is not among {faults:?}");
+/// Fails unless one of the faults is this anomaly, and its text has this part.
+fn finds(faults: &[Finding], anomaly: Anomaly, part: &str) {
+    let is_expected = |fault: &Finding| fault.anomaly == anomaly && fault.what.contains(part);
+    assert!(faults.iter().any(is_expected), "{anomaly:?} with {part:?} is not among {faults:?}");
 }
 
 fn rows(reading: &mut Reading, partition: i32) -> &mut Vec<(i64, Id)> {
@@ -68,23 +68,31 @@ fn a_lost_record_is_found() {
     let faults = after(|history| {
         rows(&mut history.end, 0).pop();
     });
-    finds(&faults, "the loss", |fault| matches!(fault, Fault::Lost { offset: 2, .. }));
-    // And so is what only a reader has seen: somebody was shown what was never committed.
-    finds(&faults, "the reader's record", |fault| {
-        matches!(fault, Fault::Inconsistent { other: None, .. })
+    finds(&faults, Anomaly::LostWrite, "value 4 of key 0");
+    let faults = after(|history| {
+        rows(&mut history.end, 0).pop();
+        history.readings.clear();
+        assert_eq!(history.lost(), 1);
     });
+    finds(&faults, Anomaly::Unseen, "at offset 2");
+    // And so is what only a reader has seen: somebody was shown what was never committed.
+    let faults = after(|history| {
+        rows(&mut history.end, 0).pop();
+        history.sent[4].outcome = Outcome::Unknown;
+    });
+    finds(&faults, Anomaly::LostWrite, "value 4 of key 0");
 }
 
 #[test]
 fn a_record_at_another_offset_is_found() {
     let faults = after(|history| history.sent[0].outcome = Outcome::Acknowledged(7));
-    finds(&faults, "the move", |fault| matches!(fault, Fault::Moved { .. }));
+    finds(&faults, Anomaly::Duplicate, "offsets 0 and 7");
 }
 
 #[test]
 fn a_record_that_failed_and_is_there_is_found() {
     let faults = after(|history| history.sent[3].outcome = Outcome::Failed);
-    finds(&faults, "the failed record", |fault| matches!(fault, Fault::Aborted { .. }));
+    finds(&faults, Anomaly::AbortedRead, "value 3 of key 1");
     let faults = after(|history| history.sent[3].outcome = Outcome::Unknown);
     assert_eq!(faults, [], "what is unknown may be there");
 }
@@ -94,36 +102,56 @@ fn a_record_that_nobody_sent_is_found() {
     let faults = after(|history| {
         history.sent.remove(5);
     });
-    finds(&faults, "the foreign record", |fault| matches!(fault, Fault::Foreign { .. }));
+    finds(&faults, Anomaly::PhantomRead, "value 5 of key 1");
 }
 
 #[test]
 fn a_record_that_is_there_twice_is_found() {
     let faults = after(|history| rows(&mut history.end, 0).push((3, id(4))));
-    finds(&faults, "the repetition", |fault| matches!(fault, Fault::Twice { .. }));
+    finds(&faults, Anomaly::Duplicate, "offsets 2 and 3");
     let faults = after(|history| {
         rows(&mut history.end, 0).push((3, id(4)));
-        history.careless.insert(ID.producer);
+        history.unordered.insert(ID.producer);
     });
-    assert_eq!(faults, [], "a producer that is not idempotent may repeat itself");
+    // The writers without idempotence never retry, so they may not repeat a record either.
+    finds(&faults, Anomaly::Duplicate, "offsets 2 and 3");
 }
 
 #[test]
 fn disorder_is_found() {
-    let faults = after(|history| {
+    let reorder = |history: &mut History| {
         let swap = |rows: &mut Vec<(i64, Id)>| {
-            let (one, two) = (rows[0].1, rows[1].1);
-            (rows[0].1, rows[1].1) = (two, one);
+            let first = rows[0].1;
+            rows[0].1 = std::mem::replace(&mut rows[1].1, first);
         };
         swap(rows(&mut history.end, 0));
         swap(rows(&mut history.readings[0], 0));
         history.sent[0].outcome = Outcome::Acknowledged(1);
         history.sent[2].outcome = Outcome::Acknowledged(0);
+    };
+    let faults = after(reorder);
+    assert_eq!(faults.len(), 1, "only the order is wrong: {faults:?}");
+    finds(&faults, Anomaly::IntNonmonotonicSend, "of key 0");
+    let faults = after(|history| {
+        reorder(history);
+        history.sent[0].outcome = Outcome::Unknown;
     });
-    assert!(
-        matches!(faults[..], [Fault::Disorder { partition: 0, .. }]),
-        "only the order is wrong: {faults:?}"
-    );
+    finds(&faults, Anomaly::IntNonmonotonicSend, "of key 0");
+    let faults = after(|history| {
+        reorder(history);
+        history.unordered.insert(ID.producer);
+    });
+    assert_eq!(faults, [], "a producer that is not idempotent has no order");
+}
+
+#[test]
+fn an_offset_that_nobody_saw_is_found() {
+    let faults = after(|history| {
+        history.sent[4].outcome = Outcome::Acknowledged(3);
+        rows(&mut history.end, 0)[2].0 = 3;
+        rows(&mut history.readings[0], 0)[2].0 = 3;
+    });
+    finds(&faults, Anomaly::IntPollSkip, "from offset 1 to 3");
 }
 
 #[test]
@@ -133,11 +161,9 @@ fn an_offset_with_two_records_is_found() {
         let extra = Sent { id: id(9), partition: 0, ..history.sent[0] };
         history.sent.push(extra);
     });
-    finds(&faults, "the two commits", |fault| {
-        matches!(fault, Fault::Inconsistent { other: Some(_), .. })
-    });
+    finds(&faults, Anomaly::InconsistentOffsets, "offset 0 of key 0");
     let faults = after(|history| rows(&mut history.readings[0], 1)[1].1 = id(1));
-    finds(&faults, "what a reader saw", |fault| matches!(fault, Fault::Inconsistent { .. }));
+    finds(&faults, Anomaly::InconsistentOffsets, "offset 1 of key 1");
 }
 
 #[test]
@@ -145,24 +171,29 @@ fn readers_that_skip_or_go_back_are_found() {
     let faults = after(|history| {
         rows(&mut history.readings[0], 0).remove(1);
     });
-    finds(&faults, "the gap", |fault| matches!(fault, Fault::Skipped { from: 0, to: 2, .. }));
+    finds(&faults, Anomaly::IntPollSkip, "offset 1 was next");
     let faults = after(|history| {
         let again = rows(&mut history.readings[0], 0)[1];
         rows(&mut history.readings[0], 0).push(again);
     });
-    finds(&faults, "the step back", |fault| matches!(fault, Fault::Backwards { .. }));
+    finds(&faults, Anomaly::IntNonmonotonicPoll, "at offset 1");
 }
 
 #[test]
 fn a_high_watermark_that_goes_back_is_found() {
-    let back = |fault: &Fault| matches!(fault, Fault::WatermarkBack { .. });
-    finds(&after(|history| history.watermarks[1].offset = 0), "at one node", back);
-    finds(&after(|history| history.watermarks[2].offset = 1), "at the next node", back);
+    let back = Anomaly::WatermarkBack;
+    finds(&after(|history| history.watermarks[1].offset = 0), back, "from 1 to 0");
+    finds(&after(|history| history.watermarks[2].offset = 1), back, "from 2 to 1");
     let faults = after(|history| {
         history.watermarks[2].offset = 1;
         history.no_zombies = false;
     });
     assert_eq!(faults, [], "a zombie may be behind");
+    let faults = after(|history| {
+        history.watermarks[1].offset = 0;
+        history.no_zombies = false;
+    });
+    finds(&faults, back, "from 1 to 0");
     let faults = after(|history| {
         history.watermarks[1].requested_us = 5;
         history.watermarks[1].offset = 0;

@@ -15,10 +15,12 @@ fn with_bug_in_node_3(bug: &str, check: impl FnOnce(&mut Cluster)) {
     // A single voter keeps the faulty node from becoming the controller.
     let extra = ["--set", "purlin.metadata.voters=1"].map(String::from).to_vec();
     let [first, others @ ..] = locations;
-    let mut nodes = vec![Node::start_at(first, &["init"], extra.clone())];
+    let mut nodes = vec![Node::at(first).flags(extra.clone()).start(&["init"])];
     let seed = nodes[0].ready().rpc.clone();
     nodes.extend(
-        others.map(|location| Node::start_at(location, &["join", "--seed", &seed], extra.clone())),
+        others.map(|location| {
+            Node::at(location).flags(extra.clone()).start(&["join", "--seed", &seed])
+        }),
     );
     let mut cluster = Cluster::of(nodes);
     cluster.wait_healthy();
@@ -57,11 +59,7 @@ fn single_replicas_are_a_warning_once_there_are_several_nodes() {
     assert_eq!(cluster.json("cluster health")["warnings"], json!([]));
 
     let (folder, seed) = (scratch("health-"), cluster.node(1).ready().rpc.clone());
-    let _second = Node::start_at(
-        NodeLocation::loopback(folder.path()),
-        &["join", "--seed", &seed],
-        Vec::new(),
-    );
+    let _second = Node::in_dir(folder.path()).start(&["join", "--seed", &seed]);
     let health = ["cluster", "health"];
     cluster.wait_for_output(
         &health,

@@ -186,7 +186,7 @@ fn an_init_that_stopped_half_way_is_taken_up_again() {
     assert_eq!(code, 1);
     drop(taken);
     // The error named the port, so that is what people mend; then they do the same again.
-    let node = Node::init_in(&dir);
+    let node = Node::in_dir(&dir).start(&["init"]);
     topic(&node, "create", "orders", &[]);
 }
 
@@ -303,7 +303,8 @@ fn a_changed_identity_and_a_missing_vote_are_refused() {
 fn a_stderr_that_takes_nothing_does_not_end_the_node() {
     let dir = scratch("full-stderr");
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-    let mut process = node::command_in(&dir.path().join("data"), &["init"])
+    let mut process = Node::in_dir(&dir.path().join("data"))
+        .command(&["init"])
         .stdout(Stdio::piped())
         .stderr(full)
         .spawn()

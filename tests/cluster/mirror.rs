@@ -9,7 +9,7 @@ use crate::common::broker::Broker;
 use crate::common::cluster::Cluster;
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
 use crate::common::neighbours::connect;
-use crate::common::script::Site;
+use crate::common::script::RegistryNode;
 use crate::common::{Node, NodeLocation, msg, scratch, wire};
 use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::ErrorCode;
@@ -315,7 +315,7 @@ fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
     pair.run("a topic create t -p 1 -c retention.ms=1; put a old; mirror; same");
     source.kill_nine();
     let location = NodeLocation::loopback(&pair.shell.folder.path().join("other"));
-    let _other = Node::start_at(location, &["init", "--kafka", source.bootstrap()], Vec::new());
+    let _other = Node::at(location).start(&["init", "--kafka", source.bootstrap()]);
     pair.run(r#"
         soon a topic create t -p 1; put a new new
         soon says 'another cluster' m describe; fails 'another cluster' m verify; fails 'another cluster' m update --from $A; is old values b
@@ -327,11 +327,9 @@ fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
 fn s18_logins_rights_and_secrets() {
     let folder = scratch("mirror-");
     let [source, target] = ["a", "b"].map(|name| {
-        Node::start_at(
-            NodeLocation::loopback(&folder.path().join(name)),
-            &["init", "--secure"],
-            SMALL.map(str::to_owned).into(),
-        )
+        Node::in_dir(&folder.path().join(name))
+            .flags(SMALL.map(str::to_owned).into())
+            .start(&["init", "--secure"])
     });
     let mut pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.shell = pair.shell.with("D", folder.path().display().to_string());
@@ -363,7 +361,7 @@ fn s18_logins_rights_and_secrets() {
 #[test]
 #[ignore = "tests/tier long"]
 fn s19_schemas_keep_their_ids() {
-    let [source, target, other] = [(); 3].map(|()| Site::start(&[]));
+    let [source, target, other] = [(); 3].map(|()| RegistryNode::start(&[]));
     Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(r#"
         a topic create t -p 1; register a one; mirror; soon says one b schema list; fails . register b local; register b one
         register a two; echo '{"two":2}' | a produce t -q --schema two; m promote
@@ -465,13 +463,10 @@ fn s22_many_partitions_share_connections_and_a_rate_limit() {
         crate::common::link::Links::default(),
     );
     let relay = links.relay_to(&ports.addresses("127.0.0.1")[0]);
-    let source = Node::start_on(
-        &crate::common::binary(),
-        ports,
-        NodeLocation::loopback(&folder.path().join("data")),
-        &["init"],
-        vec!["--advertise".to_owned(), relay.clone()],
-    );
+    let source = Node::in_dir(&folder.path().join("data"))
+        .ports(ports)
+        .flags(vec!["--advertise".to_owned(), relay.clone()])
+        .start(&["init"]);
     let target = node(&[]);
     let pair = Pair::new(&relay, target.bootstrap(), "t");
     pair.run(&format!(

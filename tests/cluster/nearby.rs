@@ -55,7 +55,7 @@ fn a_follower_in_maintenance_or_out_of_sync_sends_its_consumers_to_the_leader() 
     let seed = first.nodes()[0].ready().rpc.clone();
     let location = NodeLocation::loopback(&folder.path().join("2"));
     let rack = vec!["--rack".to_owned(), "b".to_owned()];
-    let mut cluster = first.with(Node::start_at(location, &["join", "--seed", &seed], rack));
+    let mut cluster = first.with(Node::at(location).flags(rack).start(&["join", "--seed", &seed]));
     cluster.fill("t", &[1, 2]);
 
     // The leader cannot know why a consumer has come back, so it serves it.

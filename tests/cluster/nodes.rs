@@ -101,7 +101,7 @@ fn soak_a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     let data = folder.path().join("data");
     let mut directory = None;
     for pause_ms in [1_u64, 20, 50, 80, 110, 140, 170, 200, 250, 300, 400] {
-        let mut join = node::command_in(&data, &["join", "--seed", &seed]);
+        let mut join = Node::in_dir(&data).command(&["join", "--seed", &seed]);
         let process = node::spawn(&mut join, &folder.path().join("log"));
         std::thread::sleep(Duration::from_millis(pause_ms));
         drop(process);
@@ -115,14 +115,10 @@ fn soak_a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     }
     let whole = data.join("meta.properties").exists() && !data.join("joining").exists();
     let how: &[&str] = if whole { &["start"] } else { &["join", "--seed", &seed] };
-    let joined = Node::start_at(NodeLocation::loopback(&data), how, Vec::new());
+    let joined = Node::in_dir(&data).start(how);
     assert_eq!(joined.ready().node, "2", "one directory, one id");
     drop(joined);
-    let next = Node::start_at(
-        NodeLocation::loopback(&folder.path().join("next")),
-        &["join", "--seed", &seed],
-        Vec::new(),
-    );
+    let next = Node::in_dir(&folder.path().join("next")).start(&["join", "--seed", &seed]);
     assert_eq!(next.ready().node, "3", "no id was lost on the way");
 }
 
@@ -158,11 +154,7 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
     assert!(code == 2 && text.contains("HOST:PORT"), "{code}: {text}");
     // The next try with the right one works in the same directory.
     let data = folder.path().join("nobody");
-    let joined = Node::start_at(
-        NodeLocation::loopback(&data),
-        &["join", "--seed", &node.ready().rpc],
-        Vec::new(),
-    );
+    let joined = Node::in_dir(&data).start(&["join", "--seed", &node.ready().rpc]);
     assert_eq!(joined.ready().cluster, node.ready().cluster);
 }
 
@@ -219,8 +211,7 @@ fn init_founds_no_second_cluster_beside_its_seeds() {
         assert!(text.contains(part.as_str()), "{part} in {text}");
     }
     // Nothing was left that would be in the way of it.
-    let joined =
-        Node::start_at(NodeLocation::loopback(&data), &["join", "--seed", &seed], Vec::new());
+    let joined = Node::in_dir(&data).start(&["join", "--seed", &seed]);
     assert_eq!(joined.ready().cluster, first.ready().cluster);
 }
 
@@ -279,8 +270,7 @@ fn soak_a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out()
     assert_eq!(code, 2, "{text}");
     assert!(text.contains("--node-id") && text.contains("purlin node remove 3"), "{text}");
     std::fs::remove_dir_all(&data).expect("removed");
-    let fresh =
-        Node::start_at(NodeLocation::loopback(&data), &["join", "--seed", &seed], Vec::new());
+    let fresh = Node::in_dir(&data).start(&["join", "--seed", &seed]);
     assert_eq!(fresh.ready().node, "4", "a new disk is a new node");
 }
 
@@ -302,7 +292,7 @@ fn soak_two_processes_with_one_id_never_both_serve() {
     assert!(cluster.node(2).terminate().success());
     std::fs::remove_dir_all(&copy).expect("removed");
     copy_dir(cluster.node(2).data(), &copy);
-    let moved = Node::start_at(NodeLocation::loopback(&copy), &["start"], Vec::new());
+    let moved = Node::in_dir(&copy).start(&["start"]);
     assert_eq!(moved.ready().node, "2");
 }
 
@@ -396,8 +386,8 @@ fn more_replicas_come_with_one_command_once_nodes_have_joined() {
     let folder = scratch("grow-");
     let seed = first.ready().rpc.clone();
     let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
-    let _second = Node::start_at(location("2"), &["join", "--seed", &seed], Vec::new());
-    let _third = Node::start_at(location("3"), &["join", "--seed", &seed], Vec::new());
+    let _second = Node::at(location("2")).start(&["join", "--seed", &seed]);
+    let _third = Node::at(location("3")).start(&["join", "--seed", &seed]);
     on_first(&["topic", "alter", "--all", "--replication-factor", "3"]);
     // The command also waits for the replicas that the controller is adding.
     let described = on_first(&["topic", "describe", "orders", "chosen", "-o", "json"]);
@@ -523,9 +513,9 @@ fn dev_is_a_cluster_that_leaves_nothing_behind() {
 fn or_start_makes_a_node_once_and_starts_it_from_then_on() {
     let folder = scratch("or-start-");
     let location = NodeLocation::loopback(&folder.path().join("data"));
-    let mut node = Node::start_at(location.clone(), &["init", "--or-start"], Vec::new());
+    let mut node = Node::at(location.clone()).start(&["init", "--or-start"]);
     let cluster = node.ready().cluster.clone();
     assert!(node.terminate().success());
-    let again = Node::start_at(location, &["init", "--or-start"], Vec::new());
+    let again = Node::at(location).start(&["init", "--or-start"]);
     assert_eq!(again.ready().cluster, cluster);
 }

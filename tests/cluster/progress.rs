@@ -55,7 +55,7 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
 fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
     // Node 1 is the only voter. A longer session keeps a busy machine from fencing node 2 early.
     let (mut cluster, links) =
-        Cluster::start_linked(2, &["--set", "broker.session.timeout.ms=3000"]);
+        Cluster::builder(2).args(&["--set", "broker.session.timeout.ms=3000"]).start_linked();
     cluster.fill("t", &[2, 1]);
     let [mut writer, mut reader] = [2, 2].map(|id| connect(&mut cluster, id));
     links.set_round_trip(TIMEOUT * 10);

@@ -179,7 +179,7 @@ fn damage_to_a_node_level_file_is_harmless_or_refused_without_changes() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
-    let (mut cluster, links) = Cluster::start_linked(3, &[]);
+    let (mut cluster, links) = Cluster::builder(3).start_linked();
     links.set_round_trip(Duration::from_millis(200));
     let mut unready = Instant::now();
     WAIT.until("all nodes to stay ready", || {
@@ -234,7 +234,7 @@ fn idle_connections_on_every_port_leave_descriptors_for_segment_rolls() {
     let dir = scratch("descriptors-");
     let within = ["sh", "-c", r#"ulimit -n 1024 && exec "$0" "$@""#].map(str::to_owned).to_vec();
     let location = NodeLocation { within, ..NodeLocation::loopback(&dir.path().join("data")) };
-    let cluster = Cluster::of(vec![Node::start_at(location, &["init"], Vec::new())]);
+    let cluster = Cluster::of(vec![Node::at(location).start(&["init"])]);
     cluster.create_topic("orders", 1, 1, &[("segment.bytes", "1048576")]);
     let node = &cluster.nodes()[0];
     let mut producer = client(node);

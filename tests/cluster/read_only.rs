@@ -278,7 +278,7 @@ fn clients_leave_an_isolated_node_for_the_majority() {
     // Node 1 is the only voter of two nodes, so cutting the link leaves the majority with it.
     // A longer session keeps a busy machine from fencing it.
     let (mut cluster, links) =
-        Cluster::start_linked(2, &["--set", "broker.session.timeout.ms=3000"]);
+        Cluster::builder(2).args(&["--set", "broker.session.timeout.ms=3000"]).start_linked();
     cluster.fill("t", &[2, 1]);
     cluster.output("topic alter t --config min.insync.replicas=1");
     cluster.wait_in_sync(LIMIT);

@@ -40,7 +40,7 @@ impl Growing {
         let location =
             NodeLocation::loopback(&self.scratch.path().join(self.joined.len().to_string()));
         let how = ["join", "--seed", &self.cluster.nodes()[0].ready().rpc];
-        self.joined.push(Node::start_at(location, &how, self.extra.clone()));
+        self.joined.push(Node::at(location).flags(self.extra.clone()).start(&how));
     }
 
     fn status(&self) -> Value {

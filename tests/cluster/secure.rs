@@ -5,7 +5,7 @@ use crate::common::node::refused;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, Output};
 use crate::common::wait::Wait;
-use crate::common::{Node, NodeLocation, binary, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use base64::Engine as _;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -26,7 +26,7 @@ fn text(path: &Path) -> &str {
 }
 
 fn start(dir: &Path, how: &[&str]) -> Node {
-    Node::start_at(NodeLocation::loopback(dir), how, Vec::new())
+    Node::in_dir(dir).start(how)
 }
 
 #[track_caller]
@@ -268,7 +268,7 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
         ];
         let within = ["env"].into_iter().chain(variables).map(str::to_owned).collect();
         let location = NodeLocation { within, ..NodeLocation::loopback(&dir(name)) };
-        Node::start_on(&binary(), ports, location, how, Vec::new())
+        Node::at(location).ports(ports).start(how)
     };
     let ports = [(); 3].map(|()| Ports::reserve());
     let [_, seed, _] = &ports[0].addresses("127.0.0.1");

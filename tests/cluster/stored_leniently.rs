@@ -1,7 +1,7 @@
 //! What release 0.1.3 stored stays readable, although it would now be refused on arrival.
 
 use crate::common::rest::Rest;
-use crate::common::script::Site;
+use crate::common::script::RegistryNode;
 use crate::common::wire::{Client, eventually, now, patched, produce_request};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
@@ -19,7 +19,7 @@ fn without_end_mark(batch: &Bytes) -> Bytes {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_stored_lz4_batch_without_its_end_mark_is_read_compacted_and_restored() {
-    let site = Site::start(&["--set=log.cleaner.backoff.ms=100"]);
+    let site = RegistryNode::start(&["--set=log.cleaner.backoff.ms=100"]);
     let shell = site.shell();
     let mut client = Client::connect(site.node.bootstrap().parse().expect("an address"));
     let (mut builder, start) = (BatchBuilder::new(Compression::Lz4), now().0 - 10_000);
@@ -56,7 +56,7 @@ fn a_stored_lz4_batch_without_its_end_mark_is_read_compacted_and_restored() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_stored_json_schema_with_a_mistake_that_had_no_effect_still_validates_and_is_restored() {
-    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (source, target) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let schema = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "if": { "pattern": "(" },

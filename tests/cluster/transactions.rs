@@ -406,7 +406,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
     let folder = scratch("hanging-");
     let within = crate::common::with_bug("VerificationSkipped");
     let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(location, &["init"], Vec::new());
+    let node = Node::at(location).start(&["init"]);
     let at = node.bootstrap();
     block_on(async {
         let topic = Topic::create(at, "t").await;

@@ -12,18 +12,76 @@ use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use purlin_client_core::admin::{Admin, NewTopic};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long an administrative answer may take.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(30);
 
-/// A cluster to be started.
-pub struct Plan {
-    /// Where each node runs; the first one begins the cluster.
-    pub locations: Vec<NodeLocation>,
-    /// Arguments of every node.
-    pub extra: Vec<String>,
+/// The options of a cluster. Begin with [`Cluster::builder`] or [`Cluster::at`].
+#[must_use]
+pub struct ClusterBuilder {
+    /// Where each node runs; the first one creates the cluster.
+    locations: Vec<NodeLocation>,
+    scratch: Option<tempfile::TempDir>,
+    binary: PathBuf,
+    flags: Vec<String>,
+}
+
+impl ClusterBuilder {
+    /// Runs this binary, such as an earlier release, instead of the one under test.
+    pub fn binary(mut self, binary: &Path) -> Self {
+        binary.clone_into(&mut self.binary);
+        self
+    }
+
+    /// Adds arguments for every node.
+    pub fn flags(mut self, flags: Vec<String>) -> Self {
+        self.flags.extend(flags);
+        self
+    }
+
+    /// As [`Self::flags`], for borrowed arguments.
+    pub fn args(self, args: &[&str]) -> Self {
+        self.flags(args.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    /// Starts the nodes one after the other, with `node init` and `node join`.
+    pub fn start(self) -> Cluster {
+        self.start_through(None)
+    }
+
+    /// As [`Self::start`], with node-to-node traffic going through links that can be delayed.
+    pub fn start_linked(self) -> (Cluster, Links) {
+        let mut links = Links::default();
+        let cluster = self.start_through(Some(&mut links));
+        (cluster, links)
+    }
+
+    fn start_through(self, mut links: Option<&mut Links>) -> Cluster {
+        let mut nodes = Vec::new();
+        let mut seed: Option<String> = None;
+        for location in self.locations {
+            let ports = Ports::reserve();
+            let [_, rpc, _] = ports.addresses(&location.ip);
+            let relay = links.as_mut().map(|links| links.relay_to(&rpc));
+            let mut flags = self.flags.clone();
+            if let Some(relay) = &relay {
+                flags.extend(["--advertise-rpc".to_owned(), relay.clone()]);
+            }
+            let builder = Node::at(location).binary(&self.binary).ports(ports).flags(flags);
+            let node = match seed.as_deref() {
+                None => builder.start(&["init"]),
+                Some(seed) => builder.start(&["join", "--seed", seed]),
+            };
+            // A node that loses its controller tries its seed, so that must not bypass the link.
+            seed = seed.or(relay).or_else(|| Some(node.ready().rpc.clone()));
+            nodes.push(node);
+        }
+        let cluster = Cluster { nodes, scratch: self.scratch };
+        cluster.wait_for_voters();
+        cluster
+    }
 }
 
 /// The nodes. Dropping it kills the processes and, unless a test is failing, removes their data.
@@ -54,71 +112,20 @@ impl Cluster {
 
     /// As [`Self::start`], with arguments that each node gets.
     pub fn start_with(nodes: usize, extra: &[&str]) -> Self {
-        Self::start_in_scratch(nodes, extra, Node::start_at)
+        Self::builder(nodes).args(extra).start()
     }
 
-    fn start_in_scratch(
-        nodes: usize,
-        extra: &[&str],
-        start: impl FnMut(NodeLocation, &[&str], Vec<String>) -> Node,
-    ) -> Self {
+    /// Begins a cluster of this many nodes on the loopback, in a scratch directory.
+    pub fn builder(nodes: usize) -> ClusterBuilder {
         let scratch = scratch("cluster-");
-        let location = |n| NodeLocation::loopback(&scratch.path().join(format!("node-{n}")));
-        let plan = Plan {
-            locations: (1..=nodes).map(location).collect(),
-            extra: extra.iter().map(|word| (*word).to_owned()).collect(),
-        };
-        let mut cluster = Self::start_each(plan, start);
-        cluster.scratch = Some(scratch);
-        cluster
+        let location = |n: usize| NodeLocation::loopback(&scratch.path().join(format!("node-{n}")));
+        let builder = Self::at((1..=nodes).map(location).collect());
+        ClusterBuilder { scratch: Some(scratch), ..builder }
     }
 
-    /// As [`Self::start_with`], with node-to-node traffic going through links that can be delayed.
-    pub fn start_linked(nodes: usize, extra: &[&str]) -> (Self, Links) {
-        let mut links = Links::default();
-        let mut first = None;
-        let cluster = Self::start_in_scratch(nodes, extra, |location, how, mut extra| {
-            let ports = Ports::reserve();
-            let [_, rpc, _] = ports.addresses(&location.ip);
-            let relay = links.relay_to(&rpc);
-            // A node that loses its controller tries its seed, so that must not bypass the link.
-            let seed: &String = first.get_or_insert_with(|| relay.clone());
-            let how = if how == ["init"] { how } else { &["join", "--seed", seed][..] };
-            extra.extend(["--advertise-rpc".to_owned(), relay]);
-            Node::start_on(&binary(), ports, location, how, extra)
-        });
-        (cluster, links)
-    }
-
-    /// As [`Self::start`], with another binary, such as that of an earlier release.
-    pub fn start_binary(nodes: usize, binary: &Path) -> Self {
-        Self::start_in_scratch(nodes, &[], |location, how, extra| {
-            Node::start_on(binary, Ports::reserve(), location, how, extra)
-        })
-    }
-
-    /// Starts what the plan says, one node after the other.
-    pub fn start_plan(plan: Plan) -> Self {
-        Self::start_each(plan, Node::start_at)
-    }
-
-    fn start_each(
-        plan: Plan,
-        mut start: impl FnMut(NodeLocation, &[&str], Vec<String>) -> Node,
-    ) -> Self {
-        let mut nodes: Vec<Node> = Vec::new();
-        for location in plan.locations {
-            let node = match nodes.first() {
-                None => start(location, &["init"], plan.extra.clone()),
-                Some(first) => {
-                    start(location, &["join", "--seed", &first.ready().rpc], plan.extra.clone())
-                }
-            };
-            nodes.push(node);
-        }
-        let cluster = Self { nodes, scratch: None };
-        cluster.wait_for_voters();
-        cluster
+    /// Begins a cluster with a node at each location.
+    pub fn at(locations: Vec<NodeLocation>) -> ClusterBuilder {
+        ClusterBuilder { locations, scratch: None, binary: binary(), flags: Vec::new() }
     }
 
     /// Adds a node that has joined.
@@ -146,7 +153,7 @@ impl Cluster {
         Self { nodes, scratch: None }
     }
 
-    /// The nodes, in the order of the plan.
+    /// The nodes, in the order of their start.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
@@ -162,7 +169,7 @@ impl Cluster {
         &mut self.nodes[index]
     }
 
-    /// The node ids, in the order of the plan.
+    /// The node ids, in the order of their start.
     pub fn ids(&self) -> Vec<i32> {
         self.nodes.iter().map(|node| id_of(node.ready())).collect()
     }

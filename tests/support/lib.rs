@@ -9,7 +9,6 @@ pub mod data;
 pub mod direct;
 pub mod findings;
 pub mod fuzz;
-pub mod history;
 pub mod link;
 pub mod load;
 pub mod mirror;

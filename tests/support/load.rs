@@ -1,11 +1,14 @@
 //! Load at a steady pace, with a history of what came of it.
 
+pub mod latency;
 #[cfg(feature = "librdkafka")]
 pub mod librdkafka;
 pub mod native;
+mod recording;
+
+pub use recording::{History, Id, Outcome, Reading, Sent, Watermark};
 
 use super::direct::{Direct, PRODUCE_VERSION, produce};
-use super::history::{History, Id, Outcome, Reading, Sent, Watermark};
 use crate::wait::Wait;
 use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,

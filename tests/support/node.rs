@@ -1,4 +1,4 @@
-//! Starts nodes as processes. [`command`] builds every such command line, and a [`Node`] is a
+//! Starts nodes as processes. [`NodeBuilder`] makes every such command line, and a [`Node`] is a
 //! process that has become ready.
 
 use crate::commands::finish;
@@ -30,12 +30,7 @@ pub fn set_suite_settings(settings: &'static [(&str, &str)]) {
 
 /// `purlin node HOW…` at a place, with its addresses for clients, nodes and operators.
 /// An address in `how` replaces the one given here.
-pub fn command(
-    binary: &Path,
-    location: &NodeLocation,
-    addresses: [&str; 3],
-    how: &[&str],
-) -> Command {
+fn command(binary: &Path, location: &NodeLocation, addresses: [&str; 3], how: &[&str]) -> Command {
     let mut command = command_of(binary, &location.within);
     command.arg("node").args(how).arg("--data-dir").arg(&location.data).stdin(Stdio::null());
     // `--kafka` would move the first listener.
@@ -48,20 +43,72 @@ pub fn command(
     command
 }
 
-/// As [`command`], on reserved ports of the loopback.
-pub fn command_on(ports: &Ports, data: &Path, how: &[&str]) -> Command {
-    let addresses = ports.addresses("127.0.0.1");
-    command(&binary(), &NodeLocation::loopback(data), addresses.each_ref().map(String::as_str), how)
+/// The options of a node process. Begin with [`Node::in_dir`] or [`Node::at`].
+#[must_use]
+pub struct NodeBuilder {
+    binary: PathBuf,
+    location: NodeLocation,
+    ports: Option<Ports>,
+    flags: Vec<String>,
 }
 
-/// As [`command`], on ports of the loopback that the kernel chooses.
-pub fn command_in(data: &Path, how: &[&str]) -> Command {
-    command(&binary(), &NodeLocation::loopback(data), ["127.0.0.1:0"; 3], how)
+impl NodeBuilder {
+    /// Runs this binary, such as an earlier release, instead of the one under test.
+    pub fn binary(mut self, binary: &Path) -> Self {
+        binary.clone_into(&mut self.binary);
+        self
+    }
+
+    /// Uses these ports instead of free ones.
+    pub fn ports(mut self, ports: Ports) -> Self {
+        self.ports = Some(ports);
+        self
+    }
+
+    /// Adds arguments, which restarts get too.
+    pub fn flags(mut self, flags: Vec<String>) -> Self {
+        self.flags.extend(flags);
+        self
+    }
+
+    /// Runs `purlin node HOW…`, and waits until the node is ready.
+    pub fn start(self, how: &[&str]) -> Node {
+        let Self { binary, location, ports, flags: extra } = self;
+        let ports = ports.unwrap_or_else(Ports::reserve);
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let flags = [suite_flags(how, &extra), extra.clone()].concat();
+        let (child, ready) = launch(&binary, how, &location, &ports, &flags, &log);
+        Node { child, binary, ports, ready, location, log, extra, scratch: None }
+    }
+
+    /// `purlin node HOW…`, for a test that runs it itself. Without ports, the kernel chooses them.
+    pub fn command(&self, how: &[&str]) -> Command {
+        match &self.ports {
+            Some(ports) => self.command_on(ports, how),
+            None => {
+                let any_port = format!("{}:0", self.location.ip);
+                self.command_at([any_port.as_str(); 3], how)
+            }
+        }
+    }
+
+    /// As [`Self::command`], on ports that the test keeps.
+    pub fn command_on(&self, ports: &Ports, how: &[&str]) -> Command {
+        let addresses = ports.addresses(&self.location.ip);
+        self.command_at(addresses.each_ref().map(String::as_str), how)
+    }
+
+    /// As [`Self::command`], with these addresses for clients, nodes and operators.
+    pub fn command_at(&self, addresses: [&str; 3], how: &[&str]) -> Command {
+        let mut command = command(&self.binary, &self.location, addresses, how);
+        command.args(&self.flags);
+        command
+    }
 }
 
 /// Runs a start that must end before the node is ready.
 pub fn refused(data: &Path, how: &[&str]) -> Output {
-    let output = finish(&mut command_in(data, how));
+    let output = finish(&mut Node::in_dir(data).command(how));
     assert!(output.stdout.is_empty(), "the node became ready: {}", output.all());
     output
 }
@@ -143,36 +190,20 @@ impl Node {
     /// `purlin node init` in a fresh directory, on free ports, with `extra` arguments.
     pub fn init(extra: &[&str]) -> Self {
         let scratch = scratch("node-");
-        let location = NodeLocation::loopback(&scratch.path().join("data"));
         let extra: Vec<String> = extra.iter().map(|word| (*word).to_owned()).collect();
-        let mut node = Self::start_at(location, &["init"], extra);
+        let mut node = Self::in_dir(&scratch.path().join("data")).flags(extra).start(&["init"]);
         node.scratch = Some(scratch);
         node
     }
 
-    /// `purlin node init` in a directory of the caller's, on free ports.
-    pub fn init_in(data: &Path) -> Self {
-        Self::start_at(NodeLocation::loopback(data), &["init"], Vec::new())
+    /// Begins a node on the loopback, with this data directory.
+    pub fn in_dir(data: &Path) -> NodeBuilder {
+        Self::at(NodeLocation::loopback(data))
     }
 
-    /// `purlin node HOW…` at a place, on free ports, with `extra` arguments, which later starts get
-    /// too.
-    pub fn start_at(location: NodeLocation, how: &[&str], extra: Vec<String>) -> Self {
-        Self::start_on(&binary(), Ports::reserve(), location, how, extra)
-    }
-
-    /// As [`Self::start_at`], with a given binary and ports.
-    pub fn start_on(
-        binary: &Path,
-        ports: Ports,
-        location: NodeLocation,
-        how: &[&str],
-        extra: Vec<String>,
-    ) -> Self {
-        let log = Arc::new(Mutex::new(Vec::new()));
-        let flags = [suite_flags(how, &extra), extra.clone()].concat();
-        let (child, ready) = launch(binary, how, &location, &ports, &flags, &log);
-        Self { child, binary: binary.to_owned(), ports, ready, location, log, extra, scratch: None }
+    /// Begins a node at a location.
+    pub fn at(location: NodeLocation) -> NodeBuilder {
+        NodeBuilder { binary: binary(), location, ports: None, flags: Vec::new() }
     }
 
     /// Later starts use this binary.

@@ -1,7 +1,7 @@
 //! A pipeline under test: a steady input, the programs that process it, faults, and an exact
 //! comparison of the committed output with the input.
 
-use super::site::{Site, TIMEOUT};
+use super::site::{Brokers, TIMEOUT};
 use crate::direct::Direct;
 use crate::load::librdkafka::producer_config;
 use crate::shell::Guard;
@@ -205,7 +205,7 @@ pub struct Pipeline {
     /// Reads the committed output during the faults.
     follower: Reader,
     /// The brokers.
-    pub site: Site,
+    pub site: Brokers,
     partitions: i32,
     expected: fn(usize) -> Table,
     folder: tempfile::TempDir,
@@ -216,7 +216,7 @@ impl Pipeline {
     /// Starts the brokers and creates both topics. `expected` gives the output for a number of lines.
     pub fn start(partitions: i32, expected: fn(usize) -> Table) -> Self {
         let started = Instant::now();
-        let site = Site::start(true);
+        let site = Brokers::start(true);
         site.create_topic(INPUT, partitions);
         site.create_topic(OUTPUT, partitions);
         Self {

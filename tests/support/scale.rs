@@ -1,6 +1,6 @@
 //! A cluster with more partitions than file descriptors, at a size that the test chooses.
 
-use crate::cluster::{Cluster, Plan, metric};
+use crate::cluster::{Cluster, metric};
 use crate::direct::{self, Direct, PRODUCE_VERSION};
 use crate::wait::Wait;
 use crate::{Node, NodeLocation, scratch};
@@ -100,8 +100,7 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
         "purlin.metadata.election.timeout.ms=4000",
     ];
     let extra = settings.iter().flat_map(|setting| ["--set", setting]).map(str::to_owned).collect();
-    let mut cluster =
-        Cluster::start_plan(Plan { locations: ["1", "2", "3"].map(location).into(), extra });
+    let mut cluster = Cluster::at(["1", "2", "3"].map(location).into()).flags(extra).start();
 
     // These clients come first, and the logs get what they leave.
     let mut clients: Vec<_> = (0..idle).map(|_| connect(&cluster.nodes()[0])).collect();

@@ -14,14 +14,14 @@ pub const SMALL: [&str; 2] = ["--set", "offsets.topic.num.partitions=1"];
 pub const ACTIONS: [&str; 2] = ["--set", "purlin.console.actions.enable=true"];
 
 /// A node that runs the registry.
-pub struct Site {
+pub struct RegistryNode {
     pub node: Node,
     /// `HOST:PORT` of its REST API.
     pub address: String,
     _ports: Ports,
 }
 
-impl Site {
+impl RegistryNode {
     pub fn start(extra: &[&str]) -> Self {
         let ports = Ports::reserve();
         let [address, ..] = ports.addresses("127.0.0.1");

@@ -20,10 +20,10 @@ use purlin_base::protocol::records::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
 use purlin_node::RunningNode;
-use purlin_settings::config::{HostPort, StartMode};
+use purlin_settings::config::StartMode;
 
 use crate::msg;
-use crate::wire::{Client, Topic, eventually, fresh_name, launch, now};
+use crate::wire::{Client, InProcess, Topic, eventually, fresh_name, now};
 
 pub const OK: ErrorCode = ErrorCode::None;
 pub const GAP: i8 = 0;
@@ -39,17 +39,16 @@ pub const SHORT_LOCK: (&str, &str) = ("share.record.lock.duration.ms", "1000");
 /// Acquired offsets, with their delivery count.
 pub type Got = Vec<(Range<i64>, i16)>;
 
+/// Starts a node with the settings of the share groups' tests, or restarts the one in `dir`.
 pub fn start(dir: &Path, seed: Option<&RunningNode>, more: &[(&str, &str)]) -> RunningNode {
     let mode = if seed.is_some() { StartMode::Join } else { StartMode::Init };
     let mode = if dir.join("lock").exists() { StartMode::Start } else { mode };
-    let at = |port| HostPort { host: "127.0.0.1".to_owned(), port };
-    let seed = seed.map(|seed| at(seed.rpc_address().port()));
     let settings = [
         ("group.share.min.record.lock.duration.ms", "1000"),
         ("group.share.record.lock.duration.ms", "60000"),
         ("log.cleaner.backoff.ms", "50"),
     ];
-    launch(mode, dir, &[&settings, more].concat(), |config| config.seeds.extend(seed))
+    InProcess::new(mode, dir).settings(&settings).settings(more).seed(seed).start()
 }
 
 /// The Kafka and admin addresses of the node that these tests share.

@@ -33,14 +33,14 @@ const SHORT_SESSION: [&str; 6] = [
 ];
 
 /// The brokers.
-pub enum Site {
+pub enum Brokers {
     /// Ours.
     Purlin(Cluster),
     /// Apache Kafka.
     Kafka(Box<Broker>),
 }
 
-impl Site {
+impl Brokers {
     /// Starts them.
     pub fn start(short_session: bool) -> Self {
         match std::env::var_os("PURLIN_TEST_AGAINST") {

@@ -64,7 +64,9 @@ pub fn start_nodes(
             };
             let ports = ports(base_port, *node);
             let flags = flags.iter().map(ToString::to_string).collect();
-            scope.spawn(move || Node::start_on(binary, ports, location, &["start"], flags))
+            scope.spawn(move || {
+                Node::at(location).binary(binary).ports(ports).flags(flags).start(&["start"])
+            })
         }));
         starting.into_iter().map(|node| node.join().expect("the node starts")).collect()
     })

@@ -40,7 +40,7 @@ impl TestNode {
     /// A new node with settings under Kafka's names.
     pub fn start(settings: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let node = start(StartMode::Init, directory.path(), settings);
+        let node = InProcess::new(StartMode::Init, directory.path()).settings(settings).start();
         Self { node: Some(node), directory }
     }
 
@@ -52,20 +52,22 @@ impl TestNode {
     /// As [`Self::restart`], with other settings.
     pub fn restart_with(&mut self, settings: &[(&str, &str)]) {
         self.node.take().expect("running").stop().expect("a clean stop");
-        self.node = Some(start(StartMode::Start, self.directory.path(), settings));
+        self.node = Some(
+            InProcess::new(StartMode::Start, self.directory.path()).settings(settings).start(),
+        );
     }
 
     /// As [`Self::restart`], for a node that cannot stop cleanly because a log failed.
     pub fn restart_after_failure(&mut self) {
         let _ = self.node.take().expect("running").stop();
-        self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
+        self.node = Some(InProcess::new(StartMode::Start, self.directory.path()).start());
     }
 
     /// As [`Self::restart`], and runs `change` while the node is down.
     pub fn restart_around(&mut self, change: impl FnOnce()) {
         self.node.take().expect("running").stop().expect("a clean stop");
         change();
-        self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
+        self.node = Some(InProcess::new(StartMode::Start, self.directory.path()).start());
     }
 
     /// The directory of the topic's partition 0.
@@ -91,25 +93,52 @@ impl Drop for TestNode {
     }
 }
 
-/// Starts a node in this process, on free ports. `adjust` may change its configuration first.
-pub fn launch(
-    mode: StartMode,
-    directory: &std::path::Path,
-    settings: &[(&str, &str)],
-    adjust: impl FnOnce(&mut NodeConfig),
-) -> RunningNode {
-    let mut config = NodeConfig::new(mode, directory.to_owned());
-    let any_port = || HostPort { host: "127.0.0.1".to_owned(), port: 0 };
-    (config.kafka, config.rpc, config.admin) = (any_port(), any_port(), any_port());
-    for (name, value) in settings {
-        config.broker.set(name, value);
-    }
-    adjust(&mut config);
-    purlin_node::start(config).expect("the node starts")
+/// The options of a node that runs in this process, on free ports.
+#[must_use]
+pub struct InProcess {
+    config: NodeConfig,
 }
 
-fn start(mode: StartMode, directory: &std::path::Path, settings: &[(&str, &str)]) -> RunningNode {
-    launch(mode, directory, settings, |_| ())
+impl InProcess {
+    /// Begins a node with this data directory.
+    pub fn new(mode: StartMode, directory: &std::path::Path) -> Self {
+        let mut config = NodeConfig::new(mode, directory.to_owned());
+        config.kafka = loopback(0);
+        config.rpc = loopback(0);
+        config.admin = loopback(0);
+        Self { config }
+    }
+
+    /// Adds settings under Kafka's names.
+    pub fn settings(self, settings: &[(&str, &str)]) -> Self {
+        let mut config = self.config;
+        for (name, value) in settings {
+            config.broker.set(name, value);
+        }
+        Self { config }
+    }
+
+    /// Adds a seed, if there is one.
+    pub fn seed(mut self, seed: Option<&RunningNode>) -> Self {
+        self.config.seeds.extend(seed.map(|seed| loopback(seed.rpc_address().port())));
+        self
+    }
+
+    /// Puts the node in a rack.
+    pub fn rack(mut self, rack: String) -> Self {
+        self.config.rack = Some(rack);
+        self
+    }
+
+    /// Starts the node, and waits until it serves.
+    pub fn start(self) -> RunningNode {
+        let config = self.config;
+        purlin_node::start(config).expect("the node starts")
+    }
+}
+
+fn loopback(port: u16) -> HostPort {
+    HostPort { host: "127.0.0.1".to_owned(), port }
 }
 
 /// The node that tests share when they need nothing special.

@@ -75,8 +75,8 @@ pub fn start(
         let flags = SETTINGS.iter().chain(own.iter()).map(|one| format!("--set={one}")).collect();
         let seed = nodes.first().map(|first| first.ready().rpc.clone());
         nodes.push(match &seed {
-            None => Node::start_at(location, &["init"], flags),
-            Some(seed) => Node::start_at(location, &["join", "--seed", seed], flags),
+            None => Node::at(location).flags(flags).start(&["init"]),
+            Some(seed) => Node::at(location).flags(flags).start(&["join", "--seed", seed]),
         });
     }
     let cluster = Cluster::of(nodes);

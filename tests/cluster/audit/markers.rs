@@ -4,7 +4,7 @@ use super::{Transactional, committed, coordinator_of, create};
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, NodeLocation, binary, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -89,14 +89,13 @@ fn a_delayed_marker_does_not_end_the_next_transaction_of_a_version_1_producer() 
         "--set=broker.session.timeout.ms=30000",
     ];
     let mut settings = settings.map(str::to_owned).to_vec();
-    let first =
-        Node::start_at(NodeLocation::loopback(&dir.path().join("1")), &["init"], settings.clone());
+    let first = Node::in_dir(&dir.path().join("1")).flags(settings.clone()).start(&["init"]);
     let (location, ports) = (NodeLocation::loopback(&dir.path().join("2")), Ports::reserve());
     let [_, rpc, _] = ports.addresses(&location.ip);
     let relay = Relay::to(rpc);
     settings.push(format!("--advertise-rpc={}", relay.address));
     let join = ["join", "--seed", first.ready().rpc.as_str()];
-    let second = Node::start_on(&binary(), ports, location, &join, settings);
+    let second = Node::at(location).ports(ports).flags(settings).start(&join);
     let mut cluster = Cluster::of(vec![first, second]);
     create(&mut cluster, TOPIC, &[2], "");
     let mut ids = (0..100).map(|number| format!("id-{number}"));

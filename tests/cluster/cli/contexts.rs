@@ -47,7 +47,7 @@ fn contexts_choose_the_cluster_unless_a_flag_or_variable_does() {
     let home = scratch("contexts-");
     let user = User(home.path());
     let secure = NodeLocation::loopback(&home.path().join("data"));
-    let (prod, test) = (Node::start_at(secure, &["init", "--secure"], Vec::new()), Node::init(&[]));
+    let (prod, test) = (Node::at(secure).start(&["init", "--secure"]), Node::init(&[]));
     assert_eq!(user.json("context list"), serde_json::json!([]));
     user.says("context add prod --command-config data/admin.properties", 0, "the current one");
     user.says(&format!("context add test -b {}", test.bootstrap()), 0, "context use test");

@@ -38,7 +38,7 @@ fn refused(command: &mut Command, parts: &[&str]) {
 }
 
 fn start(data: &Path, how: &[&str]) -> Node {
-    Node::start_at(NodeLocation::loopback(data), how, Vec::new())
+    Node::in_dir(data).start(how)
 }
 
 /// `retention.ms` of topic `t`, as the node reports it.
@@ -134,11 +134,11 @@ fn a_config_file_in_a_pipe_is_read_once_and_never_reloaded() {
     let script = r#"exec "$@" --config <(echo 'log.retention.hours = -1')"#;
     let within = ["bash", "-c", script, "bash"].map(str::to_owned).to_vec();
     let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
-    let mut node = Node::start_at(location.clone(), &["init", "--or-start"], Vec::new());
+    let mut node = Node::at(location.clone()).start(&["init", "--or-start"]);
     well_text(&mut purlin_at(node.bootstrap(), &["topic", "create", "t"]));
     assert_eq!(retention(&node), "-1");
     node.kill_nine();
-    let node = Node::start_at(location, &["init", "--or-start"], Vec::new());
+    let node = Node::at(location).start(&["init", "--or-start"]);
     reload(&node, "not a regular file");
     assert_eq!(retention(&node), "-1");
 
@@ -265,7 +265,7 @@ fn an_unrelated_variable_is_a_warning_and_a_misspelled_one_an_error() {
     let script = r#"PURLIN_VERSION=0.1.0 LATIN=$'\xfc' exec "$@""#;
     let within = ["bash", "-c", script, "bash"].map(str::to_owned).to_vec();
     let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(location, &["init"], Vec::new());
+    let node = Node::at(location).start(&["init"]);
     WAIT.until("a warning", || node.log().contains("ignoring variable PURLIN_VERSION"));
     let mut misspelled = config(&["check"]);
     refused(misspelled.env("PURLIN_LOG_RETENTON_MS", "-1"), &["'PURLIN_LOG_RETENTION_MS'"]);

@@ -1,6 +1,6 @@
 //! Runs the examples of docs/using/PIPELINES.md as they are written. tests/interop/clients/postgres runs the one with a database.
 
-use super::harness::{Scenario, Site};
+use super::harness::{PipelineDir, Scenario};
 use crate::common::binary;
 use crate::common::commands::well_text;
 use std::process::Command;
@@ -12,7 +12,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Runs the first block after `heading`, and compares its output with the second.
-pub fn run(site: &Site, heading: &str) {
+pub fn run(site: &PipelineDir, heading: &str) {
     let page = include_str!("../../../docs/using/PIPELINES.md");
     let blocks: Vec<&str> = page.split_once(heading).unwrap().1.split("```").collect();
     let (script, expected) = (blocks[1].strip_prefix("sh\n"), blocks[3].strip_prefix("text\n"));

@@ -1,6 +1,6 @@
 //! The file source and the file sink, with the ways in which files change under them.
 
-use super::harness::{Scenario, Site, file_sink, topic};
+use super::harness::{PipelineDir, Scenario, file_sink, topic};
 use rustix::process::Signal;
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +19,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("sink", the_sink_owns_its_file),
 ];
 
-fn files_are_told_apart(site: &Site) {
+fn files_are_told_apart(site: &PipelineDir) {
     site.file_pipeline("identity", "", "");
     // Two files begin alike, and a link gives one of them a second name.
     let banner = format!("{}\n", "#".repeat(2_000));
@@ -50,7 +50,7 @@ fn files_are_told_apart(site: &Site) {
     site.expect("identity", format!("{expected}b{banner}"));
 }
 
-fn a_deleted_file_is_read_to_its_end(site: &Site) {
+fn a_deleted_file_is_read_to_its_end(site: &PipelineDir) {
     site.file_pipeline("deleted", "", "");
     let mut old = site.open("logs/app.log");
     old.write_all(b"1\n").unwrap();
@@ -68,7 +68,7 @@ fn a_deleted_file_is_read_to_its_end(site: &Site) {
     });
 }
 
-fn a_renamed_file_is_followed(site: &Site) {
+fn a_renamed_file_is_followed(site: &PipelineDir) {
     site.file_pipeline("renamed", "", "");
     let mut old = site.open("logs/app.log");
     old.write_all(b"1\n").unwrap();
@@ -92,7 +92,7 @@ fn a_renamed_file_is_followed(site: &Site) {
     site.expect("renamed", "1\n2\n3\n4\n5\n6\n7\n");
 }
 
-fn copytruncate_repeats_nothing(site: &Site) {
+fn copytruncate_repeats_nothing(site: &PipelineDir) {
     let source = "[source]\ntype = 'file'\npaths = 'logs/app.log*'\nrotate_wait = '10m'\n";
     site.pipeline("copied", &format!("{source}{}", topic("sink", "copied")));
     let copy = |to| std::fs::copy(site.path("logs/app.log"), site.path(to)).unwrap();
@@ -126,7 +126,7 @@ fn copytruncate_repeats_nothing(site: &Site) {
     site.expect("copied", "1\n2\n3\n4\n5\n6\n7\n8\n");
 }
 
-fn a_longer_copy_repeats_nothing(site: &Site) {
+fn a_longer_copy_repeats_nothing(site: &PipelineDir) {
     let source = "[source]\ntype = 'file'\npaths = 'logs/app.log'\nrotate_wait = '10m'\n";
     site.pipeline("synced", &format!("{source}{}", topic("sink", "synced")));
     let lines = |count: usize| (0..count).map(|line| format!("line {line}\n")).collect::<String>();
@@ -165,7 +165,7 @@ fn a_longer_copy_repeats_nothing(site: &Site) {
     site.expect("synced", &expected);
 }
 
-fn a_file_that_is_created_again_loses_nothing(site: &Site) {
+fn a_file_that_is_created_again_loses_nothing(site: &PipelineDir) {
     // The file system's clock has ticks of up to 10 ms.
     let wait_a_tick = || std::thread::sleep(std::time::Duration::from_millis(20));
     site.file_pipeline("again", "", "");
@@ -203,7 +203,7 @@ fn a_file_that_is_created_again_loses_nothing(site: &Site) {
     running.stop();
 }
 
-fn lines_keep_their_bytes(site: &Site) {
+fn lines_keep_their_bytes(site: &PipelineDir) {
     site.file_pipeline("bytes", "", "");
     let lines: &[u8] = b"crlf\r\n\n\xff\xfe\x00 not text\n";
     site.write("logs/app.log", [lines, b"hal"].concat());
@@ -217,7 +217,7 @@ fn lines_keep_their_bytes(site: &Site) {
     site.expect("bytes", [lines, b"half\n", many.as_bytes()].concat());
 }
 
-fn a_long_line_is_a_bad_record(site: &Site) {
+fn a_long_line_is_a_bad_record(site: &PipelineDir) {
     let (fits, long) = ("f".repeat(300_000), "x".repeat(3_000_000));
     site.write("logs/app.log", format!("1\n{fits}\n{long}"));
     site.file_pipeline("long", "max_record_bytes = 300_000", "");
@@ -235,7 +235,7 @@ fn a_long_line_is_a_bad_record(site: &Site) {
     site.expect_as("long-bad", "%S\\n", "300001\n");
 }
 
-fn only_new_rotated_files_are_read(site: &Site) {
+fn only_new_rotated_files_are_read(site: &PipelineDir) {
     site.file_pipeline("history", "", "");
     site.write("logs/app.log.1", "before the first run\n");
     site.write("logs/app.log.2.gz", "compressed\n");
@@ -249,7 +249,7 @@ fn only_new_rotated_files_are_read(site: &Site) {
     site.expect("history", "1\n2\n3\n");
 }
 
-fn a_second_source_fences_the_first(site: &Site) {
+fn a_second_source_fences_the_first(site: &PipelineDir) {
     site.file_pipeline("fenced", "", "");
     site.write("logs/app.log", "1\n");
     let first = site.start("fenced");
@@ -264,7 +264,7 @@ fn a_second_source_fences_the_first(site: &Site) {
     site.expect("fenced", "1\n2\n");
 }
 
-fn the_sink_owns_its_file(site: &Site) {
+fn the_sink_owns_its_file(site: &PipelineDir) {
     site.pipeline("sink", &format!("{}{}", topic("source", "sink"), file_sink("out")));
     site.produce("sink --create", "1\n");
     site.write("out", "was here");

@@ -1,6 +1,6 @@
 //! The file source with the logs that people have: linked, compressed, unreadable, and with stack traces.
 
-use super::harness::{Scenario, Site, topic};
+use super::harness::{PipelineDir, Scenario, topic};
 use super::kubelet;
 use crate::common::commands::{finish, well};
 use crate::common::{http_get, purlin_within};
@@ -28,12 +28,12 @@ fn lines(numbers: std::ops::Range<usize>) -> String {
 }
 
 /// Runs a pipeline to the end of its source, and returns its output.
-fn drain(site: &Site, name: &str) -> String {
+fn drain(site: &PipelineDir, name: &str) -> String {
     site.fails(&format!("connect run {name}.toml --exit-at-end"), 0, &[]).all()
 }
 
 /// The rotated files are deleted before the broker returns.
-pub fn a_linked_log_rotates_during_an_outage(site: &Site, mut set_broker: impl FnMut(bool)) {
+pub fn a_linked_log_rotates_during_an_outage(site: &PipelineDir, mut set_broker: impl FnMut(bool)) {
     site.file_pipeline("outage", "", "");
     kubelet::create(site);
     site.append(kubelet::LIVE, lines(0..100));
@@ -54,7 +54,7 @@ pub fn a_linked_log_rotates_during_an_outage(site: &Site, mut set_broker: impl F
     assert!(!running.stop().contains("are lost"));
 }
 
-fn a_linked_log_is_rotated_and_compressed_while_nothing_runs(site: &Site) {
+fn a_linked_log_is_rotated_and_compressed_while_nothing_runs(site: &PipelineDir) {
     site.file_pipeline("linked", "", "");
     kubelet::create(site);
     site.append(kubelet::LIVE, "before the first run\n");
@@ -73,7 +73,7 @@ fn a_linked_log_is_rotated_and_compressed_while_nothing_runs(site: &Site) {
     site.expect("linked", lines(0..50));
 }
 
-fn compressed_and_moved_copies_repeat_nothing(site: &Site) {
+fn compressed_and_moved_copies_repeat_nothing(site: &PipelineDir) {
     site.file_pipeline("copies", "", "");
     let copy = |from, to| fs::copy(site.path(from), site.path(to)).unwrap();
     site.write("logs/app.log", lines(0..10));
@@ -101,7 +101,7 @@ fn compressed_and_moved_copies_repeat_nothing(site: &Site) {
     site.expect("copies", lines(0..60));
 }
 
-fn a_copy_is_not_read_after_its_original_is_renamed(site: &Site) {
+fn a_copy_is_not_read_after_its_original_is_renamed(site: &PipelineDir) {
     site.file_pipeline("plain", "", "");
     site.write("logs/app.log", lines(0..5));
     let running = site.start("plain");
@@ -121,7 +121,7 @@ fn a_copy_is_not_read_after_its_original_is_renamed(site: &Site) {
     site.expect("plain", lines(0..20));
 }
 
-fn rotated_names_may_have_times_and_numbered_bases(site: &Site) {
+fn rotated_names_may_have_times_and_numbered_bases(site: &PipelineDir) {
     let source = "[source]\ntype = 'file'\npaths = 'logs/worker-1'\n";
     site.pipeline("suffixes", &format!("{source}{}", topic("sink", "suffixes")));
     site.write("logs/worker-1", lines(0..5));
@@ -135,7 +135,7 @@ fn rotated_names_may_have_times_and_numbered_bases(site: &Site) {
     site.expect("suffixes", lines(0..20));
 }
 
-fn an_empty_log_that_is_compressed_is_no_loss(site: &Site) {
+fn an_empty_log_that_is_compressed_is_no_loss(site: &PipelineDir) {
     site.file_pipeline("empty", "", "");
     site.write("logs/app.log", "");
     drain(site, "empty");
@@ -151,7 +151,7 @@ fn an_empty_log_that_is_compressed_is_no_loss(site: &Site) {
     assert!(!drain(site, "empty").contains("are lost"), "it is said once");
 }
 
-fn a_loss_is_reported(site: &Site) {
+fn a_loss_is_reported(site: &PipelineDir) {
     site.file_pipeline("loss", "", "");
     site.write("logs/app.log", lines(0..100));
     drain(site, "loss");
@@ -164,7 +164,7 @@ fn a_loss_is_reported(site: &Site) {
     assert_eq!(site.json("connect describe loss")["statuses"][0]["gauges"]["file_losses"], 1);
 }
 
-fn unreadable_paths_do_not_stop_the_others(site: &Site) {
+fn unreadable_paths_do_not_stop_the_others(site: &PipelineDir) {
     let source = "[source]\ntype = 'file'\npaths = 'logs/**/*.log'\n";
     site.pipeline("denied", &format!("{source}{}", topic("sink", "denied")));
     let set_mode = |name, mode| fs::set_permissions(site.path(name), Permissions::from_mode(mode));
@@ -209,12 +209,12 @@ fn unreadable_paths_do_not_stop_the_others(site: &Site) {
     assert_eq!(running.stop().matches("cannot read").count(), 2);
 }
 
-fn multiline_pipeline(site: &Site, name: &str, settings: &str) {
+fn multiline_pipeline(site: &PipelineDir, name: &str, settings: &str) {
     let source = format!("[source]\ntype = 'file'\npaths = 'logs/*.log'\n{settings}\n");
     site.pipeline(name, &format!("max_record_bytes = 400_000\n{source}{}", topic("sink", name)));
 }
 
-fn a_stack_trace_is_one_record(site: &Site) {
+fn a_stack_trace_is_one_record(site: &PipelineDir) {
     multiline_pipeline(site, "traces", "multiline_start = '^\\d+ '\nmultiline_wait = '1h'");
     let mut expected = "1 ok|".to_owned();
     site.write("logs/app.log", "1 ok\n2 failed\n\tat a\n");
@@ -240,7 +240,7 @@ fn a_stack_trace_is_one_record(site: &Site) {
     site.expect_as("traces", "%s|", &expected);
 }
 
-fn the_last_record_ends_when_its_file_is_quiet(site: &Site) {
+fn the_last_record_ends_when_its_file_is_quiet(site: &PipelineDir) {
     multiline_pipeline(site, "quiet", "multiline_continue = '^\\s'\nmultiline_wait = '200ms'");
     site.write("logs/app.log", "first\n more\nsecond\n more\n");
     let running = site.start("quiet");
@@ -248,7 +248,7 @@ fn the_last_record_ends_when_its_file_is_quiet(site: &Site) {
     running.stop();
 }
 
-fn utf16_and_an_unfinished_line_are_named(site: &Site) {
+fn utf16_and_an_unfinished_line_are_named(site: &PipelineDir) {
     site.file_pipeline("typed", "", "");
     let wide = "\u{feff}one\r\ntwo\r\n".encode_utf16().flat_map(u16::to_le_bytes);
     site.write("logs/wide.log", wide.collect::<Vec<u8>>());
@@ -264,7 +264,7 @@ fn utf16_and_an_unfinished_line_are_named(site: &Site) {
 }
 
 /// That release read a link's target, and listed neither the files beside it nor archives.
-fn positions_of_release_1691147_resume(site: &Site) {
+fn positions_of_release_1691147_resume(site: &PipelineDir) {
     site.file_pipeline("state", "", "");
     drain(site, "state");
     site.file_pipeline("old", "", "");

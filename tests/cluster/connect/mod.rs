@@ -13,7 +13,7 @@ mod takeover;
 
 use crate::common::Node;
 use crate::common::connect::{commands, exactly_once, harness, kubelet, topics};
-use harness::{Site, scenarios};
+use harness::{PipelineDir, scenarios};
 
 fn node() -> Node {
     Node::init(&["--set", "group.consumer.heartbeat.interval.ms=500"])
@@ -33,7 +33,7 @@ fn soak_every_line_arrives_once_through_40_kills() {
 
 fn rotate_and_kill(kills: usize) {
     let mut node = node();
-    let site = Site::new(node.bootstrap());
+    let site = PipelineDir::new(node.bootstrap());
     exactly_once::file_to_topic_to_jq_to_file(&site, kills, || {
         node.kill_nine();
         node.restart();
@@ -55,7 +55,7 @@ fn real_log_directories_are_followed() {
 #[ignore = "tests/tier long"]
 fn a_linked_log_loses_nothing_through_rotation_in_a_broker_outage() {
     let mut node = node();
-    let site = Site::new(node.bootstrap());
+    let site = PipelineDir::new(node.bootstrap());
     logs::a_linked_log_rotates_during_an_outage(&site, |is_up| {
         if is_up { node.restart() } else { node.kill_nine() }
     });

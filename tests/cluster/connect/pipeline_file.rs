@@ -1,6 +1,6 @@
 //! Mistakes in a pipeline file. No broker is needed.
 
-use super::harness::Site;
+use super::harness::PipelineDir;
 
 const VALID: &str = "name = \"errors\"
 [source]
@@ -15,7 +15,7 @@ topic = \"errors\"
 
 #[test]
 fn mistakes_are_named_with_their_line() {
-    let site = Site::new("127.0.0.1:1");
+    let site = PipelineDir::new("127.0.0.1:1");
     let topic_sink = "type = \"topic\"\ntopic = \"errors\"";
     let file_source = "type = \"file\"\npaths = [\"logs/*.log\"]";
     for (from, to, message) in [
@@ -64,7 +64,7 @@ fn mistakes_are_named_with_their_line() {
 #[test]
 #[ignore = "tests/tier long"]
 fn errors_do_not_quote_values() {
-    let site = Site::new("127.0.0.1:1");
+    let site = PipelineDir::new("127.0.0.1:1");
     for line in ["password = \"hunter2", "password = hunter2", "pasword = \"hunter2\""] {
         site.write("p.toml", format!("{VALID}{line}\n"));
         assert!(!site.fails("connect check p.toml", 2, &["p.toml:10:"]).all().contains("hunter2"));
@@ -74,7 +74,7 @@ fn errors_do_not_quote_values() {
 #[test]
 #[ignore = "tests/tier long"]
 fn files_from_windows_are_read() {
-    let site = Site::new("127.0.0.1:1");
+    let site = PipelineDir::new("127.0.0.1:1");
     let text = format!("\u{feff}{}", VALID.replace('\n', "\r\n"));
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes(), &utf16] {

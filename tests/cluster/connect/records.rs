@@ -1,6 +1,6 @@
 //! The jq transform, and bad records.
 
-use super::harness::{Scenario, Site, file_sink, topic};
+use super::harness::{PipelineDir, Scenario, file_sink, topic};
 use crate::common::commands::well;
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -15,12 +15,12 @@ pub const SCENARIOS: &[Scenario] = &[
     ("expansion", a_large_split_is_written_in_parts),
 ];
 
-fn between_topics(site: &Site, name: &str, rest: &str) {
+fn between_topics(site: &PipelineDir, name: &str, rest: &str) {
     let (from, to) = (topic("source", name), topic("sink", &format!("{name}-out")));
     site.pipeline(name, &format!("{from}{to}{rest}"));
 }
 
-fn filter_map_split_and_key(site: &Site) {
+fn filter_map_split_and_key(site: &PipelineDir) {
     let jq = "jq = 'select(.keep) | .items[] | {item: ., from: $key, topic: $source}'";
     between_topics(site, "reshape", &format!("[transform]\n{jq}\nkey = '$input.user'"));
     let input = "a\t{\"keep\":true,\"user\":\"ann\",\"items\":[1.10,12345678901234567890123,\"é\\n\"]}\n\
@@ -38,7 +38,7 @@ fn filter_map_split_and_key(site: &Site) {
     assert!(site.consume("reshape-out", "%S\\n").ends_with(b"\n-1\n"));
 }
 
-fn a_default_needs_parentheses(site: &Site) {
+fn a_default_needs_parentheses(site: &PipelineDir) {
     site.produce("defaults --create", "{}\n");
     site.fails("consume defaults -e --filter .a=.a//1", 2, &["`.a= (.a//1)`"]);
     between_topics(site, "defaults", "[transform]\njq = '.a = (.a // 1) | .b //= 2'");
@@ -46,7 +46,7 @@ fn a_default_needs_parentheses(site: &Site) {
     site.expect("defaults-out", "{\"a\":1,\"b\":2}\n");
 }
 
-fn records_pass_unchanged(site: &Site) {
+fn records_pass_unchanged(site: &PipelineDir) {
     between_topics(site, "same", "");
     site.produce("same --create -K \\t -Z -H trace=1 -z zstd", b"k\t\xff\x00 {\nnull\t\n");
     site.drain("same");
@@ -59,7 +59,7 @@ fn records_pass_unchanged(site: &Site) {
     site.expect_as("rekey-out", "%k %s\\n", "x { \"id\" : \"x\" }\n");
 }
 
-fn text_in_and_out(site: &Site) {
+fn text_in_and_out(site: &PipelineDir) {
     let jq =
         r#"jq = 'capture("(?<level>[A-Z]+) (?<text>.*)") | "\(.text)/\(.level)/\(env.SECRET)"'"#;
     site.file_pipeline("text", "", &format!("[transform]\ninput = 'text'\noutput = 'text'\n{jq}"));
@@ -68,7 +68,7 @@ fn text_in_and_out(site: &Site) {
     site.expect("text", "\"quoted\"/WARN/null\n");
 }
 
-fn a_runaway_filter_rejects_only_its_record(site: &Site) {
+fn a_runaway_filter_rejects_only_its_record(site: &PipelineDir) {
     let jq = r#"
         if . == "stack" then (def f: 1 + f; f)
         elif . == "time" then (until(false; .))
@@ -110,7 +110,7 @@ fn a_runaway_filter_rejects_only_its_record(site: &Site) {
     }
 }
 
-fn a_bad_record_stops_every_kind_of_pipeline(site: &Site) {
+fn a_bad_record_stops_every_kind_of_pipeline(site: &PipelineDir) {
     let input = "[1]\n[2,3]\n[4,\"five\"]\n[6]\n";
     site.write("logs/app.log", input);
     site.produce("stop --create", input);
@@ -147,7 +147,7 @@ fn a_bad_record_stops_every_kind_of_pipeline(site: &Site) {
     site.expect("stop-bad", "[4,\"five\"]\n".repeat(3));
 }
 
-fn what_the_topic_would_reject_is_a_dead_letter(site: &Site) {
+fn what_the_topic_would_reject_is_a_dead_letter(site: &PipelineDir) {
     site.output(
         "topic create strict --config cleanup.policy=compact --config max.message.bytes=2000",
     );
@@ -167,7 +167,7 @@ fn what_the_topic_would_reject_is_a_dead_letter(site: &Site) {
     assert!(large.contains("max.message.bytes") && large.contains("purlin.truncated"), "{large}");
 }
 
-fn a_delay_that_the_topic_would_refuse_is_a_bad_record(site: &Site) {
+fn a_delay_that_the_topic_would_refuse_is_a_bad_record(site: &PipelineDir) {
     site.output("topic create delayed --config retention.ms=-1");
     site.output("topic create delayed-out");
     site.output("topic create delayed-bad");
@@ -186,7 +186,7 @@ fn a_delay_that_the_topic_would_refuse_is_a_bad_record(site: &Site) {
     assert!(letter.starts_with("far purlin.deliver-at="), "{letter}");
 }
 
-fn a_large_split_is_written_in_parts(site: &Site) {
+fn a_large_split_is_written_in_parts(site: &PipelineDir) {
     let jq = "[transform]\njq = 'range(. * 10000; . * 10000 + 10000)'";
     site.pipeline("wide", &format!("{}{}{jq}", topic("source", "wide"), file_sink("out")));
     site.produce("wide --create", "0\n1\n2\n3\n4\n5\n");

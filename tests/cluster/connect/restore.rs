@@ -1,6 +1,6 @@
 //! A file sink through backups and restores.
 
-use super::harness::{Site, file_sink, topic};
+use super::harness::{PipelineDir, file_sink, topic};
 use crate::common::Node;
 
 fn lines(numbers: std::ops::Range<usize>) -> String {
@@ -8,7 +8,7 @@ fn lines(numbers: std::ops::Range<usize>) -> String {
 }
 
 /// Points the site at a new cluster, restored from `backup`.
-fn restore(site: &mut Site, backup: &str) -> Node {
+fn restore(site: &mut PipelineDir, backup: &str) -> Node {
     let node = Node::init(&[]);
     site.bootstrap = node.bootstrap().to_owned();
     site.output(&format!("cluster restore {backup}"));
@@ -19,7 +19,7 @@ fn restore(site: &mut Site, backup: &str) -> Node {
 #[ignore = "tests/tier long"]
 fn a_sink_resumes_in_a_restored_topic_but_not_in_a_recreated_one() {
     let first = Node::init(&[]);
-    let mut site = Site::new(first.bootstrap());
+    let mut site = PipelineDir::new(first.bootstrap());
     for name in ["behind", "ahead", "idle"] {
         site.pipeline(name, &format!("{}{}", topic("source", "t"), file_sink(name)));
     }

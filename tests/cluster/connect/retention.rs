@@ -1,24 +1,24 @@
 //! Pipelines and the passing of time: old records, and a long pause.
 
-use super::harness::{Site, WAIT, topic};
+use super::harness::{PipelineDir, WAIT, topic};
 use crate::audit::expiry::{ShiftedClock, start};
 use crate::common::{now_ms, scratch};
 use serde_json::Value;
 
 const DAY_MS: i64 = 86_400_000;
 
-fn copy(site: &Site, name: &str, sources: &str, rest: &str) {
+fn copy(site: &PipelineDir, name: &str, sources: &str, rest: &str) {
     let source = format!("[source]\ntype = 'topic'\ntopics = {sources}\n");
     site.pipeline(name, &format!("{source}{}{rest}", topic("sink", name)));
 }
 
-fn produce_aged(site: &Site, topic: &str, days: i64, lines: &str) {
+fn produce_aged(site: &PipelineDir, topic: &str, days: i64, lines: &str) {
     let timestamp = now_ms() - days * DAY_MS;
     site.produce(&format!("{topic} -K : --timestamp {timestamp}"), lines);
 }
 
 /// The topic's own configs.
-fn configs(site: &Site, topic: &str) -> String {
+fn configs(site: &PipelineDir, topic: &str) -> String {
     let described = site.json(&format!("topic describe {topic}"));
     let configs = described[0]["configs"].as_array().unwrap().iter();
     let text = |config: &Value| format!("{}={}", config["key"], config["value"]).replace('"', "");
@@ -29,7 +29,7 @@ fn configs(site: &Site, topic: &str) -> String {
 #[ignore = "tests/tier long"]
 fn copies_last_as_long_as_their_sources() {
     let node = super::node();
-    let site = Site::new(node.bootstrap());
+    let site = PipelineDir::new(node.bootstrap());
     site.output("topic create month -p 2 -c retention.ms=2592000000 -c retention.bytes=1000000");
     site.output("topic create keys -c cleanup.policy=compact");
     site.output("topic create plain");
@@ -87,7 +87,7 @@ fn a_position_lasts_until_the_pipeline_is_deleted() {
     let dir = scratch("pause-");
     let clock = ShiftedClock::new(dir.path());
     let cluster = start(dir.path(), &[&["log.retention.ms=-1"]], Some((&clock, &[1][..])));
-    let site = Site::new(&cluster.bootstrap());
+    let site = PipelineDir::new(&cluster.bootstrap());
     site.produce("in --create", "1\n");
     copy(&site, "out", "'in'", "");
     site.drain("out");
@@ -109,7 +109,7 @@ fn a_position_lasts_until_the_pipeline_is_deleted() {
 #[ignore = "tests/tier long"]
 fn records_that_expire_before_the_first_one_is_read_stop_the_pipeline() {
     let node = super::node();
-    let site = Site::new(node.bootstrap());
+    let site = PipelineDir::new(node.bootstrap());
     site.output("topic create in -p 1");
     copy(&site, "paused", "'in'", "");
     site.drain("paused");

@@ -1,7 +1,7 @@
 //! Decoding and encoding with a schema registry.
 
 use super::examples;
-use super::harness::{Scenario, Site, file_sink, scenarios, topic};
+use super::harness::{PipelineDir, Scenario, file_sink, scenarios, topic};
 use crate::common::Node;
 use crate::common::ports::Ports;
 
@@ -25,13 +25,13 @@ fn records_are_decoded_and_encoded() {
 }
 
 /// Returns the id.
-fn register(site: &Site, subject: &str, avro: &str) -> u8 {
+fn register(site: &PipelineDir, subject: &str, avro: &str) -> u8 {
     site.write("schema.avsc", avro);
     let id = site.json(&format!("schema register {subject} schema.avsc"))["id"].as_u64();
     id.and_then(|id| id.try_into().ok()).expect("a small id")
 }
 
-fn lines_are_encoded_and_decoded_without_loss(site: &Site) {
+fn lines_are_encoded_and_decoded_without_loss(site: &PipelineDir) {
     register(site, "lines-value", ORDER);
     register(site, "lines-key", r#""string""#);
     let encode = "[encode]\nsubject = 'lines-value'\nkey_subject = 'lines-key'";
@@ -51,7 +51,7 @@ fn lines_are_encoded_and_decoded_without_loss(site: &Site) {
     site.expect_file("out.jsonl", &lines);
 }
 
-fn a_record_that_does_not_fit_is_a_bad_record(site: &Site) {
+fn a_record_that_does_not_fit_is_a_bad_record(site: &PipelineDir) {
     let long = register(site, "mixed-value", r#"{"type":"long","doc":"any"}"#);
     let int = register(site, "mixed-out-value", r#"{"type":"int","doc":"small"}"#);
     let framed = |id: u8, payload: &[u8]| [&[0, 0, 0, 0, id][..], payload].concat();
@@ -84,7 +84,7 @@ fn a_record_that_does_not_fit_is_a_bad_record(site: &Site) {
     site.expect_file("plain.txt", "1\n7\n4294967296\n2\n");
 }
 
-fn wrong_settings_are_named(site: &Site) {
+fn wrong_settings_are_named(site: &PipelineDir) {
     for (rest, code, words) in [
         ("[encode]\nversion = 2", 2, "[encode] needs `subject`"),
         ("[decode]", 2, "needs a topic as the source"),
@@ -106,8 +106,8 @@ fn an_outage_of_another_registry_is_retried_and_rejects_nothing() {
     let ports = Ports::reserve();
     let [address, ..] = ports.addresses("127.0.0.1");
     let (node, mut registry) = (super::node(), Node::init(&["--schema-registry", &address]));
-    let site = Site::new(node.bootstrap());
-    let id = register(&Site::new(registry.bootstrap()), "any-value", r#""long""#);
+    let site = PipelineDir::new(node.bootstrap());
+    let id = register(&PipelineDir::new(registry.bootstrap()), "any-value", r#""long""#);
     site.produce("far --create", [0, 0, 0, 0, id, 2]);
     let route = format!("{}{}[decode]\n", topic("source", "far"), topic("sink", "near"));
     site.pipeline("far", &route);

@@ -1,13 +1,13 @@
 //! Pipelines over TLS with a login, and with only the permissions that docs/reference/RIGHTS.md lists.
 
-use super::harness::{Site, file_sink, topic};
+use super::harness::{PipelineDir, file_sink, topic};
 use crate::common::Node;
 use crate::common::ports::Ports;
 
 #[test]
 #[ignore = "tests/tier long"]
 fn pipelines_log_in_over_tls_with_the_documented_permissions() {
-    let mut admin = Site::new("");
+    let mut admin = PipelineDir::new("");
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     admin.write("ca.pem", issued.cert.pem());
     admin.write("node.pem", issued.cert.pem() + &issued.signing_key.serialize_pem());
@@ -24,7 +24,7 @@ fn pipelines_log_in_over_tls_with_the_documented_permissions() {
     admin.write("password", "correct-horse\n");
     admin.output("user create pipes --password-file password");
 
-    let site = Site::new(&secure);
+    let site = PipelineDir::new(&secure);
     let login = format!(
         "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-256\n\
          sasl.username=pipes\nsasl.password=${{file:{}}}\n",

@@ -1,6 +1,6 @@
 //! A source that retries while another instance takes over its pipeline.
 
-use super::harness::Site;
+use super::harness::PipelineDir;
 use crate::common::cluster::block_on;
 use crate::common::commands::LIMIT;
 use crate::common::load::native;
@@ -14,7 +14,7 @@ const STATE_PARTITIONS: i32 = 8;
 #[ignore = "tests/tier long"]
 fn a_retrying_source_does_not_fence_a_successor_that_has_yet_to_commit() {
     let mut node = super::node();
-    let site = Site::new(node.bootstrap());
+    let site = PipelineDir::new(node.bootstrap());
     site.file_pipeline("taken", "", "");
     let mut first = site.start("taken");
     node.kill_nine();

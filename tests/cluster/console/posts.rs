@@ -171,11 +171,7 @@ fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
 fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
     let folder = scratch("console-");
     let few = ["--set", "offsets.topic.num.partitions=1"].map(String::from).to_vec();
-    let node = Node::start_at(
-        NodeLocation::loopback(&folder.path().join("1")),
-        &["init", "--secure"],
-        few,
-    );
+    let node = Node::in_dir(&folder.path().join("1")).flags(few).start(&["init", "--secure"]);
     let admin = |line: &str, input: &str| {
         let mut command = purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>());
         command.arg("--command-config").arg(node.data().join("admin.properties"));
@@ -338,7 +334,7 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     let few = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]
         .map(|topic| format!("--set={topic}.num.partitions=1"));
     let location = NodeLocation::loopback(&folder.path().join("1"));
-    let node = Node::start_at(location, &["init", "--secure"], few.to_vec());
+    let node = Node::at(location).flags(few.to_vec()).start(&["init", "--secure"]);
     let admin = |line: &str, input: &str| {
         let mut command = purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>());
         command.arg("--command-config").arg(node.data().join("admin.properties"));

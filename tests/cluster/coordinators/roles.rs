@@ -169,7 +169,8 @@ fn a_node_that_is_behind_holds_nothing_for_the_roles_of_others_or_those_that_it_
 #[ignore = "tests/tier long"]
 fn a_coordinator_that_another_node_names_knows_of_its_role() {
     const FIND_WAIT: Duration = Duration::from_millis(250);
-    let (mut cluster, links) = Cluster::start_linked(2, &["--set=offsets.topic.num.partitions=2"]);
+    let (mut cluster, links) =
+        Cluster::builder(2).args(&["--set=offsets.topic.num.partitions=2"]).start_linked();
     cluster.fill_with("t", &[1, 2], "");
     let [mut first, mut second, mut named] = [1, 1, 2].map(|id| cluster.node(id).direct());
     links.set_round_trip(FIND_WAIT / 2);

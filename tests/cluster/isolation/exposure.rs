@@ -1,6 +1,6 @@
 //! What other users of the machine, and deleted users, can still get at.
 
-use super::site::Site;
+use super::site::TenantNode;
 use crate::common::msg;
 use crate::common::wait::eventually;
 use crate::common::wire::{batch, fetch_request};
@@ -46,7 +46,7 @@ fn records_backups_and_the_tier_are_closed_to_others_and_a_file_sink_is_not() {
     fs::create_dir(&tier).unwrap();
     fs::write(tier.join("theirs"), "another program's").unwrap();
     open_to_others(shared.path());
-    let mut site = Site::start(&[&format!("purlin.remote.url=file://{}", tier.display())]);
+    let mut site = TenantNode::start(&[&format!("purlin.remote.url=file://{}", tier.display())]);
     site.feed("produce t --create", "confidential\n");
     let take_backup = format!("cluster backup {}", backup.display());
     site.run(&take_backup);
@@ -80,7 +80,7 @@ fn records_backups_and_the_tier_are_closed_to_others_and_a_file_sink_is_not() {
 #[ignore = "tests/tier long"]
 fn a_deleted_user_loses_her_connections_and_searches_and_a_new_password_ends_none() {
     use purlin_base::protocol::messages::alter_user_scram_credentials::ScramCredentialDeletion;
-    let site = Site::start(&[]);
+    let site = TenantNode::start(&[]);
     let mut root = site.login("root");
     let topic = root.create_named("eve-t", 1, &[]);
     let [mut waiting, mut idle, mut busy] = ["eve"; 3].map(|user| site.login(user));

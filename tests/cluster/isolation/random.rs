@@ -1,6 +1,6 @@
 //! A tenant sends random requests of every API and route. Nothing that belongs to others changes.
 
-use super::site::{GROUP, Site, TOPIC, set};
+use super::site::{GROUP, TOPIC, TenantNode, set};
 use crate::common::data::Chance;
 use crate::common::fuzz::{Visitor, visit};
 use crate::common::neighbours::registry;
@@ -87,7 +87,7 @@ fn topics(client: &mut Client) -> Vec<(String, [u8; 16], usize)> {
 }
 
 /// Everything that is not hers.
-fn others(site: &Site) -> Vec<String> {
+fn others(site: &TenantNode) -> Vec<String> {
     let mut root = site.login("root");
     let commands = [
         "consume theirs -e -o jsonl --offset 0",
@@ -136,7 +136,7 @@ fn others(site: &Site) -> Vec<String> {
 }
 
 struct Tenant<'a> {
-    site: &'a Site,
+    site: &'a TenantNode,
     client: Client,
     chance: Chance,
     config_names: Vec<String>,
@@ -344,7 +344,7 @@ fn soak_many_random_requests_of_a_tenant() {
 fn send_random_requests(rounds: u64) {
     let ports = Ports::reserve();
     let [http, ..] = ports.addresses("127.0.0.1");
-    let site = Site::start(&[&format!("purlin.http.listener={http}")]);
+    let site = TenantNode::start(&[&format!("purlin.http.listener={http}")]);
     let mut root = site.login("root");
     site.feed(
         "produce theirs --create --transactional-id theirs",

@@ -3,7 +3,7 @@
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::neighbours::{REGISTRY, connect};
 use crate::common::wire::Client;
-use crate::common::{Node, NodeLocation, msg, scratch};
+use crate::common::{Node, msg, scratch};
 use crate::console::{connect_from, connect_securely, exchange, login_headers, posts, with_input};
 use purlin_base::protocol::{ErrorCode, Str};
 use serde_json::Value;
@@ -16,12 +16,12 @@ const LOOPBACK: [u8; 4] = [127, 0, 0, 1];
 pub const TOPIC: i8 = 2;
 pub const GROUP: i8 = 32;
 
-pub struct Site {
+pub struct TenantNode {
     pub node: Node,
     pub folder: tempfile::TempDir,
 }
 
-impl Site {
+impl TenantNode {
     /// Also creates the super user `root`.
     pub fn start(more: &[&str]) -> Self {
         let settings = [
@@ -37,11 +37,8 @@ impl Site {
         let extra =
             settings.iter().chain(more).flat_map(|it| ["--set", it]).map(String::from).collect();
         let folder = scratch("tenants-");
-        let node = Node::start_at(
-            NodeLocation::loopback(&folder.path().join("data")),
-            &["init", "--secure"],
-            extra,
-        );
+        let node =
+            Node::in_dir(&folder.path().join("data")).flags(extra).start(&["init", "--secure"]);
         let site = Self { node, folder };
         site.feed("user create root --password-file -", PASSWORD);
         site.feed("user create eve --password-file -", PASSWORD);

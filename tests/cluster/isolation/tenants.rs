@@ -1,6 +1,6 @@
 //! What a tenant can do with all rights on her own prefix.
 
-use super::site::{GROUP, Site, TOPIC, set};
+use super::site::{GROUP, TOPIC, TenantNode, set};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::msg;
 use crate::common::neighbours::{connect, registry};
@@ -20,8 +20,8 @@ const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 #[test]
 #[ignore = "tests/tier long"]
 fn others_register_after_the_highest_schema_id_was_imported() {
-    let mut site = Site::start(&[]);
-    let register = |site: &Site, name: &str| {
+    let mut site = TenantNode::start(&[]);
+    let register = |site: &TenantNode, name: &str| {
         registry(&mut site.login("root"), &format!("POST /subjects/{name}/versions"), &simple(name))
             .id()
     };
@@ -64,7 +64,7 @@ fn expect_end(client: &mut Client, topic: &Topic, end: i64) {
 
 #[test]
 fn dead_letters_need_their_authors_rights() {
-    let site = Site::start(&[]);
+    let site = TenantNode::start(&[]);
     let (mut root, mut eve) = (site.login("root"), site.login("eve"));
     let theirs = root.create_named("dlq.theirs", 1, &[TAKES_LETTERS]);
     let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-g");
@@ -102,8 +102,10 @@ fn dead_letters_need_their_authors_rights() {
 fn stored_memberships_hold_for_open_connections_the_console_and_dead_letters() {
     let ports = crate::common::ports::Ports::reserve();
     let [http, ..] = ports.addresses("127.0.0.1");
-    let site =
-        Site::start(&["purlin.acl.groups.enable=true", &format!("purlin.http.listener={http}")]);
+    let site = TenantNode::start(&[
+        "purlin.acl.groups.enable=true",
+        &format!("purlin.http.listener={http}"),
+    ]);
     let mut root = site.login("root");
     let mut eve = site.login("eve");
     let theirs = root.create_named("dlq.theirs", 1, &[TAKES_LETTERS]);
@@ -205,7 +207,7 @@ fn dead_letters_without_an_author_have_the_rights_of_anonymous_clients() {
 #[test]
 #[ignore = "tests/tier long"]
 fn her_mistakes_are_warnings_and_stop_no_backup() {
-    let site = Site::start(&[]);
+    let site = TenantNode::start(&[]);
     let mut eve = site.login("eve");
     site.run("acl add --user eve --operation all --prefix --topic dlq.eve-");
     let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-g");
@@ -224,7 +226,7 @@ fn her_mistakes_are_warnings_and_stop_no_backup() {
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_her_slow_searches_leave_the_administrator_a_turn() {
-    let site = Site::start(&[]);
+    let site = TenantNode::start(&[]);
     site.feed("produce eve-t --create", &"1\n".repeat(200));
     let search = |user: &str, filter: &str| {
         site.post(user, "topics/eve-t/search", &json!({ "filter": filter }))
@@ -239,7 +241,7 @@ fn soak_her_slow_searches_leave_the_administrator_a_turn() {
 #[test]
 #[ignore = "tests/tier long"]
 fn her_names_put_no_control_character_into_metrics() {
-    let site = Site::start(&[]);
+    let site = TenantNode::start(&[]);
     let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-\x1b[2J\r\u{9b}\n\"\\-end");
     reject(&mut jobs, site.login("eve"), 0);
     let page = eventually("her group", || {
@@ -251,7 +253,7 @@ fn her_names_put_no_control_character_into_metrics() {
 #[test]
 #[ignore = "tests/tier long"]
 fn she_cannot_use_up_the_memory_for_groups() {
-    let site = Site::start(&["purlin.memory.bytes=134217728"]);
+    let site = TenantNode::start(&["purlin.memory.bytes=134217728"]);
     let mut jobs = queue(site.login("eve"), "eve-t", "eve-g");
     let commit_to = |client: &mut Client, group: &str, index: i32| {
         let partitions = vec![msg!(offset_commit::OffsetCommitPartition {

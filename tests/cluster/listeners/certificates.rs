@@ -4,7 +4,7 @@ use super::{client, describe, fails, succeeds};
 use crate::common::commands::well_text;
 use crate::common::pki::replace;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, ports::Ports, scratch};
+use crate::common::{Node, ports::Ports, scratch};
 use base64::Engine as _;
 use rcgen::{KeyPair, PublicKeyData as _, SigningKey as _};
 
@@ -115,8 +115,7 @@ fn certificates_are_trusted_and_named_as_by_kafka() {
         file("store.pem", &store),
     );
     let extra = vec!["--config".to_owned(), file("server.properties", &settings)];
-    let node =
-        Node::start_at(NodeLocation::loopback(&folder.path().join("data")), &["init"], extra);
+    let node = Node::in_dir(&folder.path().join("data")).flags(extra).start(&["init"]);
     well_text(&mut client(node.bootstrap(), &["topic", "create", "t"], &[]));
 
     let trusted =

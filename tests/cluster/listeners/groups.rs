@@ -8,11 +8,11 @@ use crate::common::ports::Ports;
 use crate::common::rest::{JSON, Rest, RestResponse, exchange, simple};
 use crate::common::shell::Output;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, msg, now_ms, scratch};
+use crate::common::{Node, msg, now_ms, scratch};
 use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 
-struct Site {
+struct TokenCluster {
     cluster: Cluster,
     issuer: TokenIssuer,
     /// Each node's HTTP port and registry.
@@ -21,7 +21,7 @@ struct Site {
     folder: tempfile::TempDir,
 }
 
-impl Site {
+impl TokenCluster {
     fn start() -> Self {
         let folder = scratch("token-groups-");
         let issuer = TokenIssuer::new("k");
@@ -41,11 +41,8 @@ impl Site {
             let how = nodes
                 .first()
                 .map_or(vec!["init"], |first| vec!["join", "--seed", &first.ready().rpc]);
-            let node = Node::start_at(
-                NodeLocation::loopback(&folder.path().join(index.to_string())),
-                &how,
-                extra,
-            );
+            let node =
+                Node::in_dir(&folder.path().join(index.to_string())).flags(extra).start(&how);
             nodes.push(node);
             web.push([Rest(http), Rest(registry)]);
         }
@@ -110,7 +107,7 @@ fn sees_topic(raw: &mut Raw) -> bool {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_tokens_groups_hold_on_every_port_once_the_setting_is_on() {
-    let site = Site::start();
+    let site = TokenCluster::start();
     eventually("both nodes", || {
         site.run_as(&site.token("root", Value::Null), "topic create both -p 1 -r 2")
             .success
@@ -164,7 +161,7 @@ fn a_tokens_groups_hold_on_every_port_once_the_setting_is_on() {
     assert_long_tokens_work_or_are_explained(&site);
 }
 
-fn assert_a_consumer_instance_follows_its_callers_token(site: &Site) {
+fn assert_a_consumer_instance_follows_its_callers_token(site: &TokenCluster) {
     site.exits(0, "acl add --user-group readers --operation read -g c");
     let [http, _] = &site.web[1];
     let first = site.token("dee", json!(["readers"]));
@@ -187,7 +184,7 @@ fn assert_a_consumer_instance_follows_its_callers_token(site: &Site) {
     assert_eq!(poll(&first).0, 403);
 }
 
-fn assert_a_pipeline_has_its_tokens_groups(site: &Site) {
+fn assert_a_pipeline_has_its_tokens_groups(site: &TokenCluster) {
     let pipeline = "name = 'copy'\n[source]\ntype = 'topic'\ntopic = 't'\n[sink]\ntype = 'topic'\ntopic = 'both'";
     let run = format!(
         "connect run {} --exit-at-end",
@@ -202,7 +199,7 @@ fn assert_a_pipeline_has_its_tokens_groups(site: &Site) {
     assert!(output.success, "{}", output.all());
 }
 
-fn assert_long_tokens_work_or_are_explained(site: &Site) {
+fn assert_long_tokens_work_or_are_explained(site: &TokenCluster) {
     let many = |count: usize| {
         Vec::from_iter((0..count).map(|n| format!("{n:036}")).chain(["/shop/devs".into()]))
     };

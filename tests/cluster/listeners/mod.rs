@@ -28,7 +28,7 @@ const PASSWORD: &str = "p\u{aa}ss=w,\"o\\rd \u{2168}";
 
 /// A node whose `--kafka` listener is PLAINTEXT. Only the users `alice` and `orders`, and anonymous
 /// clients, may do anything.
-struct Site {
+struct ListenerNode {
     node: Node,
     /// SSL, with client certificates.
     mutual: String,
@@ -43,7 +43,7 @@ struct Site {
     _ports: Ports,
 }
 
-impl Site {
+impl ListenerNode {
     fn start() -> Self {
         let (folder, ports) = (scratch("listeners-"), Ports::reserve());
         let [mutual, secure, open] = ports.addresses("127.0.0.1");
@@ -67,7 +67,7 @@ impl Site {
         );
         let file = replace(&folder.path().join("server.properties"), &settings);
         let location = NodeLocation::loopback(&folder.path().join("data"));
-        let node = Node::start_at(location, &["init"], vec!["--config".to_owned(), file]);
+        let node = Node::at(location).flags(vec!["--config".to_owned(), file]).start(&["init"]);
         let site = Self { node, mutual, secure, open, ca, issuer, provider, folder, _ports: ports };
         for user in ["alice", "b,o=b"] {
             Raw::connect(site.node.bootstrap()).create_user(user, PASSWORD);
@@ -123,7 +123,7 @@ fn fails(output: &Output, code: i32, cause: &str) {
     assert!(output.code == code && said.contains(cause), "{}: {said}", output.code);
 }
 
-fn each_listener_gives_its_own_addresses(site: &Site) {
+fn each_listener_gives_its_own_addresses(site: &ListenerNode) {
     let port = |address: &str| address.rsplit(':').next().and_then(|port| port.parse::<i32>().ok());
     let mut logged_in = Raw::connect(&site.open);
     logged_in.log_in("alice", PASSWORD);
@@ -146,9 +146,9 @@ fn each_listener_gives_its_own_addresses(site: &Site) {
 
 #[test]
 fn listeners_encrypt_and_authenticate() {
-    let site = Site::start();
+    let site = ListenerNode::start();
     well_text(&mut client(site.node.bootstrap(), &["topic", "create", "t"], &[]));
-    let in_turn: [fn(&Site); 11] = [
+    let in_turn: [fn(&ListenerNode); 11] = [
         each_listener_gives_its_own_addresses,
         tls::certificates_are_principals,
         tls::large_records_survive_encryption,
@@ -166,7 +166,8 @@ fn listeners_encrypt_and_authenticate() {
         scope.spawn(|| sasl::a_silent_client_is_disconnected(&site));
         scope.spawn(|| sasl::the_native_client_renews_its_session(&site));
         // One failure must not hide the others.
-        let fails = |case: &fn(&Site)| catch_unwind(AssertUnwindSafe(|| case(&site))).is_err();
+        let fails =
+            |case: &fn(&ListenerNode)| catch_unwind(AssertUnwindSafe(|| case(&site))).is_err();
         assert_eq!(in_turn.into_iter().filter(fails).count(), 0, "cases failed");
     });
     tls::certificates_are_reloaded(&site);

@@ -1,7 +1,7 @@
 //! SASL: mechanisms, failures, the quirks of clients, and sessions.
 
 use super::raw::{Raw, scram_proof};
-use super::{PASSWORD, Site, client, describe, fails, succeeds};
+use super::{ListenerNode, PASSWORD, client, describe, fails, succeeds};
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, well_text};
 use crate::common::pki::TokenIssuer;
@@ -60,13 +60,17 @@ fn failures(mechanism: &str, reason: &str) -> String {
     format!("purlin_authentication_failures_total{{mechanism=\"{mechanism}\",reason=\"{reason}\"}}")
 }
 
-fn describe_as(site: &Site, mechanism: &str, more: &[&str]) -> crate::common::shell::Output {
+fn describe_as(
+    site: &ListenerNode,
+    mechanism: &str,
+    more: &[&str],
+) -> crate::common::shell::Output {
     let (ca, mechanism) =
         (format!("ssl.ca.location={}", site.ca.file), format!("sasl.mechanism={mechanism}"));
     describe(&site.secure, &[&["security.protocol=SASL_SSL", &ca, &mechanism], more].concat())
 }
 
-fn with_token(site: &Site, token: &str) -> crate::common::shell::Output {
+fn with_token(site: &ListenerNode, token: &str) -> crate::common::shell::Output {
     describe_as(site, "OAUTHBEARER", &[&format!("sasl.oauthbearer.token={token}")])
 }
 
@@ -78,7 +82,7 @@ fn is_served(raw: &mut Raw) -> bool {
     raw.try_call(&MetadataRequest::default(), 9).is_some()
 }
 
-pub fn every_mechanism_logs_in(site: &Site) {
+pub fn every_mechanism_logs_in(site: &ListenerNode) {
     let password = format!("sasl.password={PASSWORD}");
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] {
         succeeds(&describe_as(site, mechanism, &["sasl.username=alice", &password]));
@@ -92,7 +96,7 @@ pub fn every_mechanism_logs_in(site: &Site) {
     succeeds(&describe_as(site, "OAUTHBEARER", &grant));
 }
 
-pub fn secrets_come_from_files_and_variables(site: &Site) {
+pub fn secrets_come_from_files_and_variables(site: &ListenerNode) {
     let secret = site.file("password", &format!("{PASSWORD}\n"));
     let common = format!(
         "bootstrap.servers={}\nsecurity.protocol=sasl_ssl\nssl.ca.location={}\n\
@@ -130,7 +134,7 @@ pub fn secrets_come_from_files_and_variables(site: &Site) {
     assert!(shown.contains("sasl.password=(hidden)") && !shown.contains("ss=w"), "{shown}");
 }
 
-pub fn each_failure_has_a_message_and_a_metric(site: &Site) {
+pub fn each_failure_has_a_message_and_a_metric(site: &ListenerNode) {
     for (mechanism, user) in
         [("SCRAM-SHA-256", "alice"), ("SCRAM-SHA-512", "nobody"), ("PLAIN", "alice")]
     {
@@ -164,7 +168,7 @@ pub fn each_failure_has_a_message_and_a_metric(site: &Site) {
     fails(&describe(site.node.bootstrap(), &login), 1, "this listener has no SASL");
 }
 
-pub fn clients_with_quirks_log_in(site: &Site) {
+pub fn clients_with_quirks_log_in(site: &ListenerNode) {
     // librdkafka before 2.6.1 repeats its nonce. No other prefix is accepted.
     let bare = "n=alice,r=nonce,tokenauth=false";
     for (prefix, code) in [
@@ -205,7 +209,7 @@ pub fn clients_with_quirks_log_in(site: &Site) {
     assert!(is_served(&mut raw));
 }
 
-pub fn nothing_is_served_before_the_login(site: &Site) {
+pub fn nothing_is_served_before_the_login(site: &ListenerNode) {
     let connect = || Raw::connect(&site.open);
     let mut raw = connect();
     let versions = |_: &u32| raw.try_call(&ApiVersionsRequest::default(), 0).is_some();
@@ -246,7 +250,7 @@ pub fn nothing_is_served_before_the_login(site: &Site) {
     }
 }
 
-pub fn a_silent_client_is_disconnected(site: &Site) {
+pub fn a_silent_client_is_disconnected(site: &ListenerNode) {
     let mut logged_in = Raw::connect(&site.open);
     logged_in.log_in("alice", PASSWORD);
     site.counted(&failures("none", "timeout"), || {
@@ -257,7 +261,7 @@ pub fn a_silent_client_is_disconnected(site: &Site) {
     assert!(is_served(&mut logged_in));
 }
 
-pub fn a_session_keeps_its_user(site: &Site) {
+pub fn a_session_keeps_its_user(site: &ListenerNode) {
     let log_in = |raw: &mut Raw, user, valid_s| {
         assert_eq!(raw.handshake("OAUTHBEARER", 1).error_code, ErrorCode::None);
         raw.authenticate(&bearer(&site.issuer.token(user, valid_s)))
@@ -279,7 +283,7 @@ pub fn a_session_keeps_its_user(site: &Site) {
     });
 }
 
-pub fn the_native_client_renews_its_session(site: &Site) {
+pub fn the_native_client_renews_its_session(site: &ListenerNode) {
     let security = Security::from_properties([
         ("security.protocol", "SASL_SSL"),
         ("ssl.ca.location", &site.ca.file),
@@ -307,7 +311,7 @@ pub fn the_native_client_renews_its_session(site: &Site) {
     });
 }
 
-pub fn a_new_signing_key_is_fetched(site: &Site) {
+pub fn a_new_signing_key_is_fetched(site: &ListenerNode) {
     let next = TokenIssuer::new("second");
     *site.provider.keys.lock().expect("not poisoned") = next.jwks();
     eventually("the new key", || {

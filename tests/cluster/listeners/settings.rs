@@ -4,7 +4,7 @@ use super::{client, fails, succeeds};
 use crate::common::commands::{finish, well_text};
 use crate::common::pki::{Authority, replace};
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, purlin, scratch};
+use crate::common::{Node, purlin, scratch};
 
 #[test]
 #[ignore = "tests/tier long"]
@@ -96,8 +96,7 @@ fn a_listener_that_another_node_lacks_is_reported() {
     let first = Node::init(&["--set", listeners]);
     let folder = scratch("listeners-");
     let how = ["join", "--seed", &first.ready().rpc];
-    let _second =
-        Node::start_at(NodeLocation::loopback(&folder.path().join("data")), &how, Vec::new());
+    let _second = Node::in_dir(&folder.path().join("data")).start(&how);
     let warning = "node 2 has no listener SASL_PLAINTEXT";
     eventually(warning, || first.log().contains(warning).then_some(()));
 }

@@ -4,7 +4,7 @@ use super::raw::Raw;
 use super::{PASSWORD, client, fails};
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, ports::Ports, scratch};
+use crate::common::{Node, ports::Ports, scratch};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,8 +31,7 @@ fn clients_with_an_old_password_are_slowed_and_valid_ones_are_not() {
         format!("--set=listeners=PLAINTEXT://:0,SASL_PLAINTEXT://{address}"),
         "--set=purlin.sasl.plain.without.tls.enable=true".to_owned(),
     ];
-    let mut node =
-        Node::start_at(NodeLocation::loopback(&folder.path().join("data")), &["init"], extra);
+    let mut node = Node::in_dir(&folder.path().join("data")).flags(extra).start(&["init"]);
     for user in ["alice", "bob"] {
         Raw::connect(node.bootstrap()).create_user(user, PASSWORD);
     }

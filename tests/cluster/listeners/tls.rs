@@ -1,6 +1,6 @@
 //! TLS: principals, failures and reloads.
 
-use super::{Site, client, describe, fails, succeeds};
+use super::{ListenerNode, client, describe, fails, succeeds};
 use crate::common::commands::{well, well_text};
 use crate::common::pki::Authority;
 use crate::common::wait::eventually;
@@ -21,7 +21,7 @@ fn settings(ca: &str, certificate: &str) -> [String; 3] {
     ]
 }
 
-fn describe_with(site: &Site, ca: &str, certificate: &str) -> crate::common::shell::Output {
+fn describe_with(site: &ListenerNode, ca: &str, certificate: &str) -> crate::common::shell::Output {
     describe(&site.mutual, &settings(ca, certificate).each_ref().map(String::as_str))
 }
 
@@ -29,13 +29,13 @@ fn failures(reason: &str) -> String {
     format!("purlin_tls_failures_total{{port=\"kafka\",reason=\"{reason}\"}}")
 }
 
-pub fn certificates_are_principals(site: &Site) {
+pub fn certificates_are_principals(site: &ListenerNode) {
     succeeds(&describe_with(site, &site.ca.file, &site.ca.issue("Orders")));
     fails(&describe_with(site, &site.ca.file, &site.ca.issue("Guest")), 1, "AUTHORIZATION");
     site.logs("User:guest");
 }
 
-pub fn large_records_survive_encryption(site: &Site) {
+pub fn large_records_survive_encryption(site: &ListenerNode) {
     let line = |number: usize| format!("{number}:{}\n", "x".repeat(number * number * 37 % 400_000));
     let text: String = (0..120).map(line).collect();
     let input = std::fs::File::open(site.file("records", &text)).expect("written");
@@ -47,7 +47,7 @@ pub fn large_records_survive_encryption(site: &Site) {
     assert!(well_text(&mut run(&["consume", "large", "--from-beginning", "-n", "120"])) == text);
 }
 
-pub fn each_failure_has_a_message_and_a_metric(site: &Site) {
+pub fn each_failure_has_a_message_and_a_metric(site: &ListenerNode) {
     let (ca, foreign) = (&site.ca.file, Authority::new(site.folder.path(), "foreign"));
     let good = site.ca.issue("orders");
     for (reason, ca, certificate, cause) in [
@@ -80,7 +80,7 @@ pub fn each_failure_has_a_message_and_a_metric(site: &Site) {
 }
 
 /// Offers a certificate without checking it, and waits until the node hangs up.
-fn present(site: &Site, certificate: &str, key_file: &str) {
+fn present(site: &ListenerNode, certificate: &str, key_file: &str) {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let key = PrivateKeyDer::from_pem_file(key_file).expect("a key");
     let key = provider.key_provider.load_private_key(key).expect("a key");
@@ -98,7 +98,7 @@ fn present(site: &Site, certificate: &str, key_file: &str) {
     assert_eq!(stream.read(&mut [0]).unwrap_or(0), 0);
 }
 
-pub fn certificates_are_reloaded(site: &Site) {
+pub fn certificates_are_reloaded(site: &ListenerNode) {
     let (next, own) = (Authority::new(site.folder.path(), "next"), site.ca.issue("orders"));
     site.file("server.pem", "half a file");
     site.logs("keeping the loaded certificates");

@@ -3,7 +3,7 @@
 use super::raw::Raw;
 use crate::common::pki::replace;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, now_ms, scratch};
+use crate::common::{Node, now_ms, scratch};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self as lc, EcdsaKeyPair, KeyPair as _, RsaKeyPair};
 use base64::Engine as _;
@@ -72,8 +72,7 @@ fn keys_and_claims_are_read_as_by_kafka() {
         "connection.failed.authentication.delay.ms=0".to_owned(),
     ];
     let extra = settings.map(|setting| format!("--set={setting}")).to_vec();
-    let node =
-        Node::start_at(NodeLocation::loopback(&folder.path().join("data")), &["init"], extra);
+    let node = Node::in_dir(&folder.path().join("data")).flags(extra).start(&["init"]);
 
     let now = now_ms() / 1000;
     let claims = json!({"sub": "alice", "iat": now, "exp": now + 3600});

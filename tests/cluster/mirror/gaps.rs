@@ -4,7 +4,7 @@ use super::{SMALL, node, single_nodes};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::mirror::Pair;
 use crate::common::share::offset_at;
-use crate::common::{Node, NodeLocation, binary, link::Links, msg, ports::Ports, scratch, wire};
+use crate::common::{Node, link::Links, msg, ports::Ports, scratch, wire};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
 use std::time::Duration;
@@ -207,13 +207,8 @@ fn s32_unrelated_groups_are_read_in_batches() {
     let direct = ports.addresses("127.0.0.1")[0].clone();
     let relay = links.relay_to(&direct);
     let flags = [SMALL[0], "--advertise", &relay].map(str::to_owned).into();
-    let source = Node::start_on(
-        &binary(),
-        ports,
-        NodeLocation::loopback(&folder.path().join("data")),
-        &["init"],
-        flags,
-    );
+    let source =
+        Node::in_dir(&folder.path().join("data")).ports(ports).flags(flags).start(&["init"]);
     let target = node(&[]);
     let pair = Pair::new(&relay, target.bootstrap(), "t");
     pair.run("a topic create t -p 1; a topic create other -p 1; put a 0 1; a group seek ours -t t --to 1");

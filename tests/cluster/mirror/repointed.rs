@@ -3,7 +3,7 @@
 use super::{SMALL, node};
 use crate::common::mirror::Pair;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, binary, ports::Ports, scratch};
+use crate::common::{Node, ports::Ports, scratch};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ fn the_target_does_not_take_its_own_writes_for_the_sources() {
     });
     let flags = [SMALL[0], "--advertise", &address].map(str::to_owned).into();
     let data = folder.path().join("data");
-    let _source = Node::start_on(&binary(), ports, NodeLocation::loopback(&data), &["init"], flags);
+    let _source = Node::in_dir(&data).ports(ports).flags(flags).start(&["init"]);
     let pair = Pair::new(&address, target.bootstrap(), "t");
     pair.run("a topic create t -p 1; put a old; mirror; m promote; put b new");
 

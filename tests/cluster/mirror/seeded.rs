@@ -4,7 +4,7 @@
 use super::gaps::{AUTHORIZER, REGISTRY};
 use super::{SMALL, node};
 use crate::common::mirror::Pair;
-use crate::common::{Node, NodeLocation, scratch};
+use crate::common::{Node, scratch};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -226,11 +226,9 @@ fn s34_success_means_that_every_difference_was_waived() {
     );
     let draw = |about: &str| BuildHasherDefault::<DefaultHasher>::default().hash_one((seed, about));
     let data = folder.path().join("a");
-    let source = Node::start_at(
-        NodeLocation::loopback(&data),
-        &["init", "--secure", REGISTRY],
-        SMALL.map(str::to_owned).into(),
-    );
+    let source = Node::in_dir(&data)
+        .flags(SMALL.map(str::to_owned).into())
+        .start(&["init", "--secure", REGISTRY]);
     let target = node(&[&AUTHORIZER[..], &[REGISTRY]].concat());
     let mut pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.shell = pair.shell.with("D", data.display().to_string());

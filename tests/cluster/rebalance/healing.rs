@@ -124,7 +124,7 @@ fn two_dead_nodes_of_three_pause_the_replacement_until_one_returns() {
     // With a single voter, the controller outlasts the others.
     let (folder, extra) = (scratch("outage-"), ["--set=purlin.metadata.voters=1".to_owned()]);
     let start = |name, how: &[&str]| {
-        Node::start_at(NodeLocation::loopback(&folder.path().join(name)), how, extra.to_vec())
+        Node::in_dir(&folder.path().join(name)).flags(extra.to_vec()).start(how)
     };
     let first = start("1", &["init"]);
     let seed = format!("--seed={}", first.ready().rpc);

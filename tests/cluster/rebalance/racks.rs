@@ -4,7 +4,7 @@ use super::{LIMIT, leaders, replicas};
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
 use crate::common::wait::Wait;
-use crate::common::{Node, NodeLocation, scratch};
+use crate::common::{Node, scratch};
 use serde_json::Value;
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const RACKS: [(&str, [i32; 2]); 3] = [("a", [1, 4]), ("b", [2, 5]), ("c", [3, 6]
 fn start(folder: &Path) -> Cluster {
     let start = |id: i32, how: &[&str], rack: Option<&str>| {
         let flags = Vec::from_iter(rack.map(|rack| format!("--rack={rack}")));
-        Node::start_at(NodeLocation::loopback(&folder.join(id.to_string())), how, flags)
+        Node::in_dir(&folder.join(id.to_string())).flags(flags).start(how)
     };
     let first = start(1, &["init"], Some("a"));
     let seed = format!("--seed={}", first.ready().rpc);

@@ -85,7 +85,7 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
     how.extend(settings.iter().flat_map(|setting| ["--set", setting.as_str()]));
     let within = ["env", "PURLIN_LOG=warn,purlin::audit=info"].map(str::to_owned).into();
     let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(location, &how, Vec::new());
+    let node = Node::at(location).start(&how);
     let run = |line: &str| {
         let mut command = purlin();
         command.args(line.split(' ')).args(["--connect-timeout", "60", "--command-config"]);

@@ -18,7 +18,7 @@ const CRAWL: u64 = 20_000;
 fn cluster(partitions: i32, settings: &[&str]) -> (Cluster, Links) {
     let settings = settings.iter().chain(&["broker.session.timeout.ms=60000"]);
     let flags: Vec<&str> = settings.flat_map(|setting| ["--set", *setting]).collect();
-    let (cluster, links) = Cluster::start_linked(3, &flags);
+    let (cluster, links) = Cluster::builder(3).args(&flags).start_linked();
     cluster.create_topic("t", partitions, 3, &[]);
     cluster.output("partition reassign t --to 1,2,3");
     cluster.elect_preferred(LIMIT);

@@ -2,8 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{PRODUCE_VERSION, produce};
-use crate::common::history::Outcome;
-use crate::common::load::{Load, Plan, Start, native};
+use crate::common::load::{Load, Outcome, Plan, Start, native};
 use crate::common::wait::{LIMIT, eventually};
 use purlin_base::protocol::ErrorCode;
 use rustix::process::Signal;
@@ -71,7 +70,7 @@ impl Writer {
 #[test]
 #[ignore = "tests/tier long"]
 fn no_command_that_moves_a_leader_loses_a_record() {
-    let (mut cluster, links) = Cluster::start_linked(3, LONG_SESSIONS);
+    let (mut cluster, links) = Cluster::builder(3).args(LONG_SESSIONS).start_linked();
     let mut writer = Writer::start(&cluster, 1);
     links.set_round_trip(ROUND_TRIP);
     cluster.output("partition reassign t --to 1,2,3");
@@ -100,7 +99,7 @@ fn no_command_that_moves_a_leader_loses_a_record() {
 #[ignore = "tests/tier long"]
 fn soak_a_rolling_restart_and_automatic_elections_lose_no_record() {
     let settings = [LONG_SESSIONS, &["--set", "leader.imbalance.check.interval.seconds=1"]];
-    let (mut cluster, links) = Cluster::start_linked(3, &settings.concat());
+    let (mut cluster, links) = Cluster::builder(3).args(&settings.concat()).start_linked();
     let mut writer = Writer::start(&cluster, 3);
     links.set_round_trip(ROUND_TRIP);
     for id in [3, 2, 1] {

@@ -5,7 +5,7 @@ use crate::common::commands::finish;
 use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, NodeLocation, binary, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use purlin_base::types::{DirectoryId, IncarnationId};
 use purlin_metadata::{Admission, admission_call};
 use std::path::Path;
@@ -30,11 +30,12 @@ fn follow_advice(cluster: &Cluster, line: &str, cause: &str) {
 }
 
 fn join(seed: &str, data: &Path) -> Node {
-    Node::start_at(
-        NodeLocation::loopback(data),
-        &["join", "--or-start", "--seed", seed],
-        FLAGS.map(str::to_owned).into(),
-    )
+    Node::in_dir(data).flags(FLAGS.map(str::to_owned).into()).start(&[
+        "join",
+        "--or-start",
+        "--seed",
+        seed,
+    ])
 }
 
 fn controller(cluster: &Cluster) -> i32 {
@@ -164,12 +165,12 @@ fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
     let (folder, ports) = (scratch("apart-"), Ports::reserve());
     let [_, seed, _] = ports.addresses("127.0.0.1");
     let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
-    let mut second = Node::start_at(location("2"), &["init"], Vec::new());
+    let mut second = Node::at(location("2")).start(&["init"]);
     assert!(second.terminate().success());
     second.restart_with(&["--seed", &seed]);
     let health = command(&format!("cluster health -b {}", second.bootstrap()));
     assert!(health.success, "a silent seed is no conflict: {}", health.all());
-    let first = Node::start_on(&binary(), ports, location("1"), &["init"], Vec::new());
+    let first = Node::at(location("1")).ports(ports).start(&["init"]);
     let ids = [&first, &second].map(|node| node.ready().cluster.clone());
     let names_both = |output: &Output| ids.iter().all(|id| output.all().contains(id));
     let both = format!("-b {},{}", first.bootstrap(), second.bootstrap());

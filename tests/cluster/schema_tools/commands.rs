@@ -1,12 +1,12 @@
 //! The subcommands of `purlin schema`.
 
-use super::{NOTE, Shell, Site, record};
+use super::{NOTE, RegistryNode, Shell, record};
 use crate::common::Node;
 use serde_json::json;
 
 #[test]
 fn subjects_are_registered_compared_configured_and_deleted() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell().with("S", "a/b %2F ü?");
     shell.write("1.avsc", record("A", ""));
     shell.write("2.avsc", record("A", NOTE));

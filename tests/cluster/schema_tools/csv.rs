@@ -1,6 +1,6 @@
 //! CSV in `produce` and in the file source.
 
-use super::Site;
+use super::RegistryNode;
 
 const FILE: &str = "name,id,address\n\"Smith, Ann\",1,\"Mill Lane 2\nLeeds\"\nJürgen,02,\n";
 const RECORDS: &str = "1:{\"name\":\"Smith, Ann\",\"id\":\"1\",\"address\":\"Mill Lane 2\\nLeeds\"}\n02:{\"name\":\"Jürgen\",\"id\":\"02\",\"address\":\"\"}\n";
@@ -12,7 +12,7 @@ fn delimited(by: &str) -> String {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_file_gives_the_same_records_however_it_was_saved() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.run("purlin topic create t -p 1");
     let utf16 =
@@ -60,7 +60,7 @@ fn a_file_gives_the_same_records_however_it_was_saved() {
 
 #[test]
 fn cells_get_the_types_of_a_schema() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("avro", super::record("R", r#",{"name":"zip","type":"string"},{"name":"paid","type":"boolean"},{"name":"size","type":["null","double"]}"#));
     shell.write("proto", "syntax = 'proto3'; message R { int32 id = 1; string zip = 2; bool paid = 3; optional double size = 4; }");
@@ -99,7 +99,7 @@ fn cells_get_the_types_of_a_schema() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_file_source_resumes_within_a_file_and_reports_what_it_cannot_read() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let run = shell.pipeline("t", "type = 'file'\npaths = ['*.csv']\nformat = 'csv'\nkey_column = 'id'\n[dead_letter]\ntopic = 'bad'");
     shell.write("titled.csv", format!("Customers\n{FILE}"));
@@ -116,7 +116,7 @@ fn the_file_source_resumes_within_a_file_and_reports_what_it_cannot_read() {
 #[test]
 #[ignore = "tests/tier long"]
 fn cells_are_not_mistaken_for_other_values() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("in", "id,count\na,3\n,101\n");
     shell.run(&shell.pipeline("t", "type = 'file'\npaths = ['in']\nformat = 'csv'\nkey_column = 'id'\n[transform]\njq = '.count | select(. > 100)'"));

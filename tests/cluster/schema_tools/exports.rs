@@ -1,6 +1,6 @@
 //! The exports of spreadsheets, data frames and databases: they load whole, or not at all.
 
-use super::{Shell, Site};
+use super::{RegistryNode, Shell};
 use crate::common::shell::Guard;
 use crate::common::wait::eventually;
 use std::process::Stdio;
@@ -156,7 +156,7 @@ fn read(shell: &Shell, topic: &str) -> String {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_refused_file_sends_nothing_and_loads_as_advised() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     for (index, Case { file, field, flags, records, .. }) in CASES.iter().enumerate() {
         shell.write("in", file);
@@ -173,7 +173,7 @@ fn a_refused_file_sends_nothing_and_loads_as_advised() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_file_source_gives_the_same_advice_and_records() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     for (index, Case { file, field, settings, records, .. }) in CASES.iter().enumerate() {
         shell.write("in", file);
@@ -194,7 +194,7 @@ fn the_file_source_gives_the_same_advice_and_records() {
 #[test]
 #[ignore = "tests/tier long"]
 fn default_exports_load_and_doubtful_ones_get_a_warning() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     register(&shell, "total", DECIMAL);
     shell.write("json", r#"{"properties":{"id":{"type":"integer"},"total":{"type":"number"}}}"#);
@@ -307,7 +307,7 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
 #[test]
 #[ignore = "tests/tier long"]
 fn files_are_checked_first_and_a_pipe_can_be_continued() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     register(&shell, "note", r#"["null","string"]"#);
     shell.run("purlin topic create t -p 1 -c max.message.bytes=100000; purlin topic create table -c cleanup.policy=compact");
@@ -352,7 +352,7 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_value_that_its_readers_would_misread_is_named() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("proto", "syntax = 'proto3'; message A { map<string, string> m = 1; message B { int32 b = 1; } message C { int32 c = 1; } } message D { message E { int32 e = 1; } map<string, string> m = 1; }");
     shell.write("in", "{\"e\":1}\n");
@@ -381,7 +381,7 @@ fn a_value_that_its_readers_would_misread_is_named() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let run =
         shell.pipeline("t", &format!("{CSV}\nrotate_wait = '1s'\n[dead_letter]\ntopic = 'bad'"));
@@ -422,7 +422,7 @@ fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_check_finds_the_rows_that_a_run_would_refuse() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     register(&shell, "total", DECIMAL);
     shell.write("in", format!("id,total\n{}2,N/A\n3,\n", "1,5\n".repeat(50_000)));
@@ -439,7 +439,7 @@ fn a_check_finds_the_rows_that_a_run_would_refuse() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_last_row_waits_while_its_writer_has_the_file_open() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let run = shell.pipeline("t", &format!("{CSV}\nrotate_wait = '100ms'"));
     let paused = format!("exec 3>in; printf 'id,total\\n1,5\\n2,12' >&3; {run} 3>&-; exit");
@@ -452,7 +452,7 @@ fn a_last_row_waits_while_its_writer_has_the_file_open() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_last_row_waits_for_its_writer_also_after_the_file_has_moved_away() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.pipeline("t", &format!("{CSV}\nrotate_wait = '100ms'"));
     let rows = |count| format!("timeout 60 purlin consume t --offset 0 -q -n {count}");
@@ -469,7 +469,7 @@ fn a_last_row_waits_for_its_writer_also_after_the_file_has_moved_away() {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_export_that_is_written_again_is_sent_again() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let run = shell.pipeline("t", CSV);
     let export = |changed: u32| {

@@ -1,11 +1,11 @@
 //! `purlin schema import`.
 
-use super::{NOTE, Shell, Site, record};
+use super::{NOTE, RegistryNode, Shell, record};
 use crate::common::http_get;
 use crate::common::rest::{Rest, framed};
 use serde_json::{Value, json};
 
-fn contents(site: &Site) -> Vec<Value> {
+fn contents(site: &RegistryNode) -> Vec<Value> {
     let (status, body) = http_get(&site.address, "/schemas?deleted=true&subjectPrefix=:*:");
     assert_eq!(status, 200, "{body}");
     let mut all: Vec<Value> = serde_json::from_str(&body).unwrap();
@@ -35,7 +35,7 @@ fn fill(old: &Shell) {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
-    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (source, target) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
     fill(&old);
     let planned = new.json("purlin schema import $OLD --dry-run");
@@ -67,7 +67,7 @@ fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_import_keeps_guids_and_the_configs_of_contexts() {
-    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (source, target) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
     old.write("m.proto", "package p; message M { optional int32 b = 2; optional int32 a = 1; }");
     old.run(
@@ -86,7 +86,7 @@ fn an_import_keeps_guids_and_the_configs_of_contexts() {
 #[test]
 #[ignore = "tests/tier long"]
 fn schemas_that_only_other_registries_accept_keep_their_ids_and_producers() {
-    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (source, target) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let (old, new) = (Rest(source.address.clone()), Rest(target.address.clone()));
     let schemas = [
         (
@@ -133,7 +133,7 @@ fn schemas_that_only_other_registries_accept_keep_their_ids_and_producers() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_dry_run_finds_what_would_stop_the_import() {
-    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (source, target) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let new = target.shell().with("OLD", source.url());
     source.shell().run(
         r#"echo '"int"' | purlin schema register a -; echo '"long"' | purlin schema register b -"#,

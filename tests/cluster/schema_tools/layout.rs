@@ -1,6 +1,6 @@
 //! Nested Protobuf messages beside a map, which clients number in two ways.
 
-use super::Site;
+use super::RegistryNode;
 use crate::common::rest::{Rest, framed};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ fn java_index(served: &Value, name: &str) -> u8 {
         .unwrap() as u8
 }
 
-fn decode(site: &Site, served: &Value, index: u8, field: u8) -> String {
+fn decode(site: &RegistryNode, served: &Value, index: u8, field: u8) -> String {
     let shell = site.shell();
     shell.write(
         "in",
@@ -39,7 +39,7 @@ fn decode(site: &Site, served: &Value, index: u8, field: u8) -> String {
 #[test]
 #[ignore = "tests/tier long"]
 fn java_and_purlin_mean_the_same_nested_message() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let rest = Rest(site.address.clone());
     site.shell().run("purlin topic create t -p 1");
     // What version 0.1.1 stored for Java's text, and the paths that it wrote.

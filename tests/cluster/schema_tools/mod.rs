@@ -12,7 +12,7 @@ mod queue;
 mod records;
 mod typed;
 
-use crate::common::script::{ACTIONS, SMALL, Shell, Site};
+use crate::common::script::{ACTIONS, RegistryNode, SMALL, Shell};
 
 /// An Avro record with a required `id`, and these further fields.
 fn record(name: &str, fields: &str) -> String {

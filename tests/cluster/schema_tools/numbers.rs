@@ -1,6 +1,6 @@
 //! One table as CSV, JSON, Avro and Protobuf: every tool computes the same from it, or says why not.
 
-use super::{Shell, Site};
+use super::{RegistryNode, Shell};
 use purlin_base::env::rng::Seeded;
 use serde_json::json;
 
@@ -19,7 +19,7 @@ fn consume(shell: &Shell, topic: &str, filter: &str) -> (Vec<usize>, String) {
 #[test]
 #[ignore = "tests/tier long"]
 fn text_is_converted_or_reported_in_every_tool() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("in", "id,total\n1,12.30\n2,750\n3,\n4,N/A\n5,.5\n6,1e-05\n7,99\n");
     shell.run("purlin topic create t -p 1; purlin produce t -i csv in");
@@ -107,7 +107,7 @@ fn soak_many_random_comparisons_and_sums_agree() {
 
 fn compare_at_random(rounds: usize) {
     let seed = crate::common::setting("PURLIN_TEST_SEED", 1);
-    let (mut random, site) = (Seeded::new(seed), Site::start(&[]));
+    let (mut random, site) = (Seeded::new(seed), RegistryNode::start(&[]));
     let shell = site.shell();
     let mut cell = |unit: i64| {
         unit * ([9, 10, 99, 100, -5][random.below(5) as usize] + random.below(2) as i64)

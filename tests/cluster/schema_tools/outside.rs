@@ -1,6 +1,6 @@
 //! Logins, other registries, and failover.
 
-use super::{SMALL, Shell, Site};
+use super::{RegistryNode, SMALL, Shell};
 use crate::common::cluster::Cluster;
 use crate::common::commands::LIMIT;
 use crate::common::shell::Guard;
@@ -38,7 +38,7 @@ fn mock() -> (String, mpsc::Receiver<String>) {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_login_goes_only_to_the_registry_that_it_is_for() {
-    let site = Site::start(&["--secure"]);
+    let site = RegistryNode::start(&["--secure"]);
     let (url, heads) = mock();
     let file = |name| site.node.data().join(name).display().to_string();
     let shell = (site.shell().with("PURLIN_COMMAND_CONFIG", file("admin.properties")))

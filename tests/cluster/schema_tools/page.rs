@@ -1,6 +1,6 @@
 //! Runs the commands of the pages on schemas, CSV and numbers, and compares their output.
 
-use super::{Shell, Site};
+use super::{RegistryNode, Shell};
 
 const PAGE: &str = include_str!("../../../docs/using/SCHEMAS.md");
 
@@ -30,7 +30,7 @@ fn follow(text: &str, shell: &Shell) -> usize {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_schemas_page_runs_as_written() {
-    let (first, second) = (Site::start(&[]), Site::start(&[]));
+    let (first, second) = (RegistryNode::start(&[]), RegistryNode::start(&[]));
     let (before, import) = PAGE.split_once("## Import a registry").unwrap();
     assert!(follow(before, &first.shell()) >= 9);
     assert_eq!(follow(import, &second.shell().with("OLD_REGISTRY", first.url())), 1);
@@ -39,7 +39,7 @@ fn the_schemas_page_runs_as_written() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_pages_on_csv_and_numbers_run_as_written() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     assert_eq!(follow(include_str!("../../../docs/reference/CSV.md"), &site.shell()), 4);
     assert_eq!(follow(include_str!("../../../docs/reference/JQ.md"), &site.shell()), 1);
 }

@@ -1,13 +1,13 @@
 //! `purlin consume --share`.
 
-use super::Site;
+use super::RegistryNode;
 use crate::common::shell::Guard;
 use crate::common::wire::eventually;
 
 #[test]
 #[ignore = "tests/tier long"]
 fn a_queue_record_is_accepted_only_once_it_is_written_out() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.run(
         r#"echo '"int"' | purlin schema register job -
@@ -30,7 +30,7 @@ fn a_queue_record_is_accepted_only_once_it_is_written_out() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_filter_finishes_no_job_unless_that_is_asked_for() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.run("seq 8 | purlin produce jobs --create");
     shell.run("purlin group alter g -c share.delivery.count.limit=2");
@@ -48,7 +48,7 @@ fn a_filter_finishes_no_job_unless_that_is_asked_for() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_start_that_cannot_be_set_skips_no_backlog() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.run("seq 2 | purlin produce jobs --create; echo other | purlin produce others --create");
     let mut member = shell.command("exec purlin consume others --share g --from-beginning > taken");

@@ -1,6 +1,6 @@
 //! `produce --schema` and `consume --decode`.
 
-use super::{Shell, Site, record};
+use super::{RegistryNode, Shell, record};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ fn stored(shell: &Shell, topic: &str) -> String {
 
 #[test]
 fn values_survive_produce_and_consume() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("avro", record("Row", AVRO_FIELDS));
     shell.write("proto", PROTO);
@@ -104,7 +104,7 @@ fn bad_lines_are_named(shell: &Shell) {
     shell.ends("purlin produce bad --schema proto --message Evnt", 1, &["Event"]);
 }
 
-fn other_records_are_left_as_they_are(shell: &Shell, site: &Site) {
+fn other_records_are_left_as_they_are(shell: &Shell, site: &RegistryNode) {
     let id = shell.json("purlin schema show id")["id"].as_u64().unwrap() as u8;
     let (_, body) = crate::common::http_get(&site.address, &format!("/schemas/ids/{id}"));
     let guid = serde_json::from_str::<Value>(&body).unwrap()["guid"].as_str().unwrap().to_owned();

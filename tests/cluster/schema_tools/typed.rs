@@ -1,6 +1,6 @@
 //! The same value in `produce`, `consume`, filters, the console and pipelines.
 
-use super::{ACTIONS, Shell, Site};
+use super::{ACTIONS, RegistryNode, Shell};
 use serde_json::{Value, json};
 
 const MONEY: &str = r#"{"type":"bytes","logicalType":"decimal","precision":30,"scale":2}"#;
@@ -24,7 +24,7 @@ fn with_proto_field(kind: &str) -> String {
 #[test]
 #[ignore = "tests/tier long"]
 fn declared_numbers_are_numbers_and_print_as_strings() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let fields = format!(
         r#",{{"name":"total","type":{MONEY}}},{{"name":"all","type":{{"type":"array","items":{MONEY}}}}},{{"name":"code","type":"string"}}"#
@@ -86,7 +86,7 @@ fn declared_numbers_are_numbers_and_print_as_strings() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_value_survives_exactly_or_is_refused() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let address = r#"["null",{"type":"record","name":"address","fields":[{"name":"address","type":"string"},{"name":"zip","type":"string"}]}]"#;
     let optional = |name| format!(r#",{{"name":"{name}","type":["null","string"]}}"#);
@@ -141,7 +141,7 @@ fn a_value_survives_exactly_or_is_refused() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_schema_or_value_that_misleads_gets_a_warning() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     let logical =
         |kind, name| with_field(&format!(r#"{{"type":"{kind}","logicalType":"{name}"}}"#));
@@ -193,7 +193,7 @@ fn a_schema_or_value_that_misleads_gets_a_warning() {
 #[test]
 #[ignore = "tests/tier long"]
 fn input_that_would_be_misread_names_its_cause() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write("bom", "\u{feff}{\"id\":1}\n{\"id\":2}\n");
     shell.ends(
@@ -225,7 +225,7 @@ fn input_that_would_be_misread_names_its_cause() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_search_sees_through_escapes_and_counts_what_it_cannot_decode() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let shell = site.shell();
     shell.write(
         "in",
@@ -262,7 +262,7 @@ fn a_search_sees_through_escapes_and_counts_what_it_cannot_decode() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_console_writes_the_bytes_that_produce_writes() {
-    let site = Site::start(&ACTIONS);
+    let site = RegistryNode::start(&ACTIONS);
     let shell = site.shell();
     register(&shell, "t-key", r#""string""#);
     register(&shell, "t-value", &with_field(MONEY));
@@ -287,7 +287,7 @@ fn the_console_writes_the_bytes_that_produce_writes() {
 #[test]
 #[ignore = "tests/tier long"]
 fn binary_numbers_are_written_shown_and_searched() {
-    let site = Site::start(&ACTIONS);
+    let site = RegistryNode::start(&ACTIONS);
     let shell = site.shell().with("AS", "--key-format long --value-format double");
     shell.run("purlin topic create t -p 1; purlin topic create copy -p 1; echo 9007199254740993:1.5 | purlin produce t -K : $AS");
     let record = json!({ "topic": "t", "key": "-1", "key_format": "long", "value": "-Infinity", "value_format": "double" });

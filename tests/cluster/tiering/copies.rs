@@ -1,18 +1,18 @@
 //! Copies of data directories that are older than the bucket.
 
 use super::s3::Action;
-use super::site::{LOCAL, Site, TIERED_TOPIC, is_get};
+use super::site::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
 use crate::audit;
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, NodeLocation, binary};
+use crate::common::{Node, NodeLocation};
 use crate::recovery::{back_up, restore, snapshot};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 
 /// Copies of the running nodes with nine records, of the 18 that the site then has.
-fn outdated_copies(site: &Site) -> Vec<PathBuf> {
+fn outdated_copies(site: &TieredCluster) -> Vec<PathBuf> {
     site.write(0..9);
     site.wait_tiered(9);
     site.wait_for_exactly(0..9);
@@ -27,14 +27,14 @@ fn outdated_copies(site: &Site) -> Vec<PathBuf> {
 }
 
 /// Starts a copy that cannot see its original, as one with the same address in another network.
-fn start_clone(site: &Site, copy: &Path) -> Cluster {
+fn start_clone(site: &TieredCluster, copy: &Path) -> Cluster {
     let ports = Ports::reserve();
     let [_, rpc, _] = ports.addresses("127.0.0.1");
     std::fs::write(copy.join("address"), format!("version=1\nrpc={rpc}\n")).unwrap();
     start_copy(site, copy, ports)
 }
 
-fn start_copy(site: &Site, copy: &Path, ports: Ports) -> Cluster {
+fn start_copy(site: &TieredCluster, copy: &Path, ports: Ports) -> Cluster {
     let variables =
         site.s3.variables("staging-key").into_iter().map(|(name, value)| format!("{name}={value}"));
     let location = NodeLocation {
@@ -42,14 +42,14 @@ fn start_copy(site: &Site, copy: &Path, ports: Ports) -> Cluster {
         ..NodeLocation::loopback(copy)
     };
 
-    Cluster::of(vec![Node::start_on(&binary(), ports, location, &["start"], vec![])])
+    Cluster::of(vec![Node::at(location).ports(ports).start(&["start"])])
 }
 
-fn wait_for_dispute(site: &Site) {
+fn wait_for_dispute(site: &TieredCluster) {
     eventually("a dispute", || site.objects("/dispute").pop());
 }
 
-fn add_later_topic(site: &mut Site) {
+fn add_later_topic(site: &mut TieredCluster) {
     audit::create(&mut site.cluster, "later", &[1], TIERED_TOPIC);
     site.cluster.produce("later", "<<00000077>>\n");
     site.cluster
@@ -62,7 +62,7 @@ fn add_later_topic(site: &mut Site) {
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_a_staging_copy_only_objects_until_it_leaves_the_bucket() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
     let prefix = site.objects("/owner").remove(0).0.replace("owner", "");
     let writes = site.when(
@@ -115,7 +115,7 @@ fn soak_a_staging_copy_only_objects_until_it_leaves_the_bucket() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_separated_copy_reads_its_originals_objects_and_changes_none() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
     let prefix = site.objects("/owner").remove(0).0.replace("owner", "");
     let writes = site.when(
@@ -144,7 +144,7 @@ fn a_separated_copy_reads_its_originals_objects_and_changes_none() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     let copies = outdated_copies(&site);
     add_later_topic(&mut site);
     site.cluster.kill_together(&[1, 2, 3]);
@@ -180,7 +180,7 @@ fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     site.write(0..3);
     site.wait_tiered(3);
     site.wait_for_exactly(0..3);
@@ -206,7 +206,7 @@ fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_forced_recovery_takes_the_uploads_that_the_survivor_missed() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
     site.wait_tiered(9);
     let copy = back_up(&mut site.cluster, 3);
@@ -226,7 +226,7 @@ fn a_forced_recovery_takes_the_uploads_that_the_survivor_missed() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
     site.cluster.node(1).kill_nine();
     restore(&copy, site.cluster.node(1).data());
@@ -250,7 +250,7 @@ fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=16000");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms=16000");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..9);
     site.wait_tiered(9);
@@ -291,7 +291,7 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_an_original_that_was_stopped_during_the_takeover_objects() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms=2000");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..9);
     site.wait_tiered(9);
@@ -327,7 +327,7 @@ fn soak_an_original_that_was_stopped_during_the_takeover_objects() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_restart_causes_no_dispute_and_adopting_ends_that_of_a_stopped_copy() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms=2000");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..3);
     site.wait_tiered(3);

@@ -1,7 +1,7 @@
 //! What is deleted reaches the bucket first, or the user is told.
 
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, Site, is_put, numbered};
+use super::site::{EARLIEST, PENDING, TieredCluster, is_put, numbered};
 use crate::audit::{self, Transactional};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::direct::{PRODUCE_VERSION, produce};
@@ -16,13 +16,13 @@ const TIERED: &str = "remote.storage.enable=true";
 const SAVED: &str = "purlin.remote.snapshot.enable=true";
 
 /// The numbers of the records that a restore of `t` gives.
-fn undo(site: &Site, at: i64) -> Vec<i64> {
+fn undo(site: &TieredCluster, at: i64) -> Vec<i64> {
     site.with_keys(&format!("cluster restore s3://bucket/prod --at {at} --topic t --as back-{at}"));
     site.numbers(&format!("back-{at}"))
 }
 
 /// Deletes `t` as a Kafka client does.
-pub(super) fn delete_within(site: &Site, timeout_ms: i32) {
+pub(super) fn delete_within(site: &TieredCluster, timeout_ms: i32) {
     let request =
         DeleteTopicsRequest { topic_names: vec![Str::from("t")], timeout_ms, ..Default::default() };
     let response = site.cluster.nodes()[0].direct().call(&request, 5).expect("a response");
@@ -32,7 +32,7 @@ pub(super) fn delete_within(site: &Site, timeout_ms: i32) {
 #[test]
 #[ignore = "tests/tier long"]
 fn records_that_are_deleted_right_after_their_write_all_return() {
-    let mut site = Site::start(2, DEFAULTS);
+    let mut site = TieredCluster::start(2, DEFAULTS);
     for configs in [TIERED, SAVED, &format!("{TIERED} remote.copy.lag.ms=3600000")] {
         site.create(&[2, 1], configs);
         site.write(0..6);
@@ -61,7 +61,7 @@ fn records_that_are_deleted_right_after_their_write_all_return() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_records_behind_an_open_transaction_return_with_their_topic() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], TIERED);
     site.write(0..2);
     Transactional::start(&site.cluster, "id").write(&site.cluster, "t", "key", Some("open"));
@@ -73,7 +73,7 @@ fn the_records_behind_an_open_transaction_return_with_their_topic() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_command_that_a_deletion_shows_undoes_it_with_the_topics_protection() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], TIERED);
     site.write(0..4);
     let bootstrap = site.cluster.bootstrap();
@@ -93,7 +93,7 @@ fn the_command_that_a_deletion_shows_undoes_it_with_the_topics_protection() {
 #[test]
 #[ignore = "tests/tier long"]
 fn retention_of_a_saved_topic_waits_for_a_restore_point() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], SAVED);
     site.when(|it| is_put(it, ".data"), Action::Status(403));
     site.write(0..6);
@@ -114,7 +114,7 @@ fn retention_of_a_saved_topic_waits_for_a_restore_point() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_deletion_that_the_bucket_misses_goes_on_and_is_reported() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     let paused = format!("{TIERED} remote.log.copy.disable=true");
     let bootstrap = site.cluster.bootstrap();
     let command = |line: &str| purlin_at(&bootstrap, &Vec::from_iter(line.split(' ')));

@@ -1,7 +1,7 @@
 //! Leader changes, new replicas, and the loss of the quorum.
 
 use super::s3::Action;
-use super::site::{EARLIEST, LOCAL, PENDING, Site, TIERED_TOPIC, is_put, numbered};
+use super::site::{EARLIEST, LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_put, numbered};
 use crate::audit::{Transactional, committed};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::direct::{PRODUCE_VERSION, produce};
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
-    let site = Site::with_topic(2, &[1, 2]);
+    let site = TieredCluster::with_topic(2, &[1, 2]);
     site.write(0..6);
     let steps = [("PUT", ".data"), ("PUT", ".index"), ("PUT", "/heads/"), ("DELETE", "/heads/")];
     for (round, (method, part)) in (0..).zip(steps) {
@@ -48,7 +48,7 @@ fn soak_scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_5_and_7_a_leader_with_other_segments_covers_counts_and_expires_each_offset_once() {
-    let mut site = Site::start(3, "purlin.remote.sweep.interval.ms=300");
+    let mut site = TieredCluster::start(3, "purlin.remote.sweep.interval.ms=300");
     site.cluster.output("cluster config set log.segment.bytes=4096");
     site.cluster.output("cluster config set log.segment.bytes=3000 --node 2");
     site.create(
@@ -57,7 +57,7 @@ fn scenario_5_and_7_a_leader_with_other_segments_covers_counts_and_expires_each_
     );
     site.write(0..11);
     site.wait_for(PENDING, 11);
-    let has_segment = |site: &mut Site, id| {
+    let has_segment = |site: &mut TieredCluster, id| {
         site.cluster.node(id).data().join(format!("logs/t-0/{:020}.log", 9)).exists()
     };
     assert!(has_segment(&mut site, 1) && !has_segment(&mut site, 2));
@@ -78,7 +78,7 @@ fn scenario_5_and_7_a_leader_with_other_segments_covers_counts_and_expires_each_
     site.assert_log(start..36);
 }
 
-fn elect_uncleanly(site: &mut Site, from: i32, to: i32) {
+fn elect_uncleanly(site: &mut TieredCluster, from: i32, to: i32) {
     site.cluster.node(from).kill_nine();
     site.cluster.restart(to);
     site.wait_for_leader(None);
@@ -91,7 +91,7 @@ fn elect_uncleanly(site: &mut Site, from: i32, to: i32) {
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_scenario_6_an_unclean_leader_continues_after_the_last_upload() {
-    let mut site = Site::with_topic(3, &[2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[2, 3]);
     site.alter("min.insync.replicas=1 local.retention.bytes=-2");
     site.write(0..3);
     site.cluster.node(3).kill_nine();
@@ -118,7 +118,7 @@ fn soak_scenario_6_an_unclean_leader_continues_after_the_last_upload() {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_unclean_leader_hides_its_own_records_at_uploaded_offsets() {
-    let mut site = Site::start(3, "broker.session.timeout.ms=20000");
+    let mut site = TieredCluster::start(3, "broker.session.timeout.ms=20000");
     site.create(&[2, 3], "remote.storage.enable=true min.insync.replicas=1");
     site.write(0..3);
     // The follower's fetch may be answered once more. All later records stay on the leader.
@@ -144,7 +144,7 @@ fn an_unclean_leader_hides_its_own_records_at_uploaded_offsets() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_10_a_new_replica_copies_the_local_part_and_knows_duplicates_epochs_and_aborts() {
-    let mut site = Site::start(2, "transaction.state.log.replication.factor=1");
+    let mut site = TieredCluster::start(2, "transaction.state.log.replication.factor=1");
     site.create(&[1], TIERED_TOPIC);
     let idempotent = |sequence: i32| {
         let mut batch = numbered(sequence.into(), now_ms());
@@ -196,7 +196,7 @@ fn scenario_10_a_new_replica_copies_the_local_part_and_knows_duplicates_epochs_a
 #[test]
 #[ignore = "tests/tier long"]
 fn a_survivor_serves_the_tier_without_a_quorum_and_after_a_forced_recovery() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
     site.wait_tiered(9);
     let follower = &mut site.cluster.node(3).direct();
@@ -232,7 +232,7 @@ fn a_survivor_serves_the_tier_without_a_quorum_and_after_a_forced_recovery() {
 #[test]
 #[ignore = "tests/tier long"]
 fn corrupt_local_records_are_repaired_before_they_are_uploaded() {
-    let mut site = Site::start(2, "");
+    let mut site = TieredCluster::start(2, "");
     site.create(&[2, 1], "segment.bytes=4096");
     site.write(0..9);
     assert!(site.cluster.node(2).terminate().success());
@@ -253,7 +253,7 @@ fn corrupt_local_records_are_repaired_before_they_are_uploaded() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_node_that_alone_cannot_reach_the_bucket_yields_its_leaders_and_the_catalog() {
-    let mut site = Site::start(3, "leader.imbalance.check.interval.seconds=1");
+    let mut site = TieredCluster::start(3, "leader.imbalance.check.interval.seconds=1");
     site.create(&[1, 2, 3], TIERED_TOPIC);
     site.write(0..6);
     site.wait_tiered(6);

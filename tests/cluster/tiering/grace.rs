@@ -1,7 +1,7 @@
 //! Deletions within the grace period, and after it.
 
 use super::s3::Action;
-use super::site::{EARLIEST, Site, TIERED_TOPIC};
+use super::site::{EARLIEST, TIERED_TOPIC, TieredCluster};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 
@@ -17,8 +17,10 @@ fn each_kind_of_deletion_can_be_undone_until_its_grace_period_ends() {
         ),
         ("topic delete t", "the topic was deleted"),
     ] {
-        let mut site =
-            Site::start(1, "purlin.remote.delete.grace.ms purlin.remote.sweep.interval.ms=300");
+        let mut site = TieredCluster::start(
+            1,
+            "purlin.remote.delete.grace.ms purlin.remote.sweep.interval.ms=300",
+        );
         site.create(&[1], TIERED_TOPIC);
         site.write(0..9);
         site.wait_tiered(9);

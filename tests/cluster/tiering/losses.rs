@@ -1,7 +1,7 @@
 //! Repairs between the two tiers, and of the index.
 
 use super::s3::Action;
-use super::site::{LOCAL, PENDING, Site, TIERED_TOPIC, is_get, is_put};
+use super::site::{LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::Transactional;
 use crate::common::commands::purlin_at;
 use crate::common::scratch;
@@ -9,8 +9,8 @@ use crate::common::shell::Guard;
 use crate::common::wait::eventually;
 
 /// Twelve records in both tiers, in at least four objects.
-fn in_both_tiers(settings: &str) -> Site {
-    let mut site = Site::start(1, settings);
+fn in_both_tiers(settings: &str) -> TieredCluster {
+    let mut site = TieredCluster::start(1, settings);
     site.create(&[1], "remote.storage.enable=true segment.bytes=4096");
     for end in [3, 6, 9, 12] {
         site.write(end - 3..end);
@@ -61,7 +61,7 @@ fn a_sole_replica_is_repaired_from_the_bucket() {
 fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
     // With a grace period, earlier manifests are at hand.
     for settings in ["", "purlin.remote.delete.grace.ms"] {
-        let mut site = Site::start(1, settings);
+        let mut site = TieredCluster::start(1, settings);
         site.create(&[1], TIERED_TOPIC);
         site.write(0..3);
         site.wait_tiered(3);
@@ -73,7 +73,7 @@ fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
         site.write(10..16);
         site.wait_tiered(16);
         let expected = Vec::from_iter((0..3).chain(4..9).chain(10..16));
-        let lose_manifest = |site: &mut Site| {
+        let lose_manifest = |site: &mut TieredCluster| {
             assert!(site.cluster.node(1).terminate().success());
             site.s3.remove(&site.objects(".index").pop().unwrap().0);
         };
@@ -83,7 +83,7 @@ fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
         site.cluster.wait_healthy();
 
         lose_manifest(&mut site);
-        let site = Site::start_on(site.s3, 1, "");
+        let site = TieredCluster::start_on(site.s3, 1, "");
         site.with_keys("cluster restore s3://bucket/prod");
         assert_eq!(site.numbers("t"), expected);
     }
@@ -95,7 +95,7 @@ fn a_restore_and_health_report_missing_objects() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
     site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
-    let site = Site::start_on(site.s3, 1, "");
+    let site = TieredCluster::start_on(site.s3, 1, "");
     for flags in ["--dry-run -o json", "-o json"] {
         let line = format!("cluster restore s3://bucket/prod {flags}");
         let report = site.try_with_keys(&line).unwrap_err();
@@ -112,7 +112,7 @@ fn a_restore_and_health_report_missing_objects() {
 fn soak_a_restored_topic_that_owns_its_objects_deletes_them() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
-    let site = Site::start_on(site.s3, 1, "purlin.remote.delete.grace.ms=500");
+    let site = TieredCluster::start_on(site.s3, 1, "purlin.remote.delete.grace.ms=500");
     site.with_keys("cluster restore s3://bucket/prod -c purlin.remote.delete.attached=true");
     site.cluster.output("topic delete-records t --before 3");
     eventually("the first deletion", || site.stored().into_iter().eq(3..12).then_some(()));
@@ -125,7 +125,7 @@ fn soak_a_restored_topic_that_owns_its_objects_deletes_them() {
 fn a_restored_topic_deletes_its_objects_although_it_never_wrote_a_head() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
-    let site = Site::start_on(site.s3, 1, "");
+    let site = TieredCluster::start_on(site.s3, 1, "");
     let restore = "cluster restore s3://bucket/prod -c purlin.remote.delete.attached=true";
     let own = format!("{}/topics/", site.cluster.nodes()[0].ready().cluster);
     // So it is when a script deletes the topic right after the restore.
@@ -148,7 +148,7 @@ fn a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
     let originals = site.objects(".data");
-    let site = Site::start_on(site.s3, 1, "purlin.remote.sweep.interval.ms=300");
+    let site = TieredCluster::start_on(site.s3, 1, "purlin.remote.sweep.interval.ms=300");
     let set_grace = |ms: u32| {
         site.cluster.output(&format!("cluster config set purlin.remote.delete.grace.ms={ms}"))
     };
@@ -187,7 +187,7 @@ fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
     let mut site = in_both_tiers("");
     site.alter(TIERED_TOPIC);
     site.wait_tiered(12);
-    let (real, clear) = (site.s3.objects(), |site: &Site| {
+    let (real, clear) = (site.s3.objects(), |site: &TieredCluster| {
         site.s3.objects().keys().for_each(|it| site.s3.remove(it))
     });
     clear(&site);
@@ -228,7 +228,7 @@ fn verify_finds_a_corrupt_object_and_has_it_uploaded_again_while_the_disk_has_it
 #[test]
 #[ignore = "tests/tier long"]
 fn commands_say_when_they_wait_for_the_bucket() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.write(0..9);
     site.wait_tiered(9);
     site.when(|_| true, Action::Status(503));

@@ -1,7 +1,7 @@
 //! What health, metrics, `topic describe` and the console show of tiered storage.
 
 use super::s3::Action;
-use super::site::{LOCAL, Site, TIERED_TOPIC, is_get};
+use super::site::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::scratch;
 use crate::common::wait::eventually;
@@ -21,7 +21,8 @@ fn findings_and_metrics_appear_and_clear() {
     let (bucket, away) = (folder.path().join("bucket"), folder.path().join("away"));
     // A file in place of the directory fails every request.
     fs::write(&bucket, "").unwrap();
-    let mut site = Site::start(1, &format!("purlin.remote.url=file://{}", bucket.display()));
+    let mut site =
+        TieredCluster::start(1, &format!("purlin.remote.url=file://{}", bucket.display()));
     site.cluster.expect_finding(1, "remote_unusable", true);
     wait_for_metric(&site.cluster, "bucket_usable", |it| it == 0);
     fs::remove_file(&bucket).unwrap();
@@ -66,7 +67,7 @@ fn findings_and_metrics_appear_and_clear() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_console_waits_for_records_that_come_later_than_a_fetch_response() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.write(0..6);
     site.wait_tiered(6);
     let slow = site.when(|it| is_get(it, ".data"), Action::Delay(Duration::from_millis(1_200)));

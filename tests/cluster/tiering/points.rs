@@ -1,7 +1,7 @@
 //! Restore points. A copy of the bucket stands for the loss of all nodes at that moment.
 
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_put};
+use super::site::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::cluster::block_on;
 use crate::common::commands::{finish, purlin_at};
@@ -23,7 +23,7 @@ pub(super) const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.en
     min.cleanable.dirty.ratio=0 delete.retention.ms=100";
 
 /// Waits for a point in which partition 0 of the topic has this end.
-pub(super) fn wait_for_point(site: &Site, topic: &str, end: i64) {
+pub(super) fn wait_for_point(site: &TieredCluster, topic: &str, end: i64) {
     eventually(&format!("a point at {end}"), || {
         let is_there = |it: &Value| it["name"] == topic && it["partitions"][0]["cut"]["end"] == end;
         site.point()["topics"].as_object()?.values().any(is_there).then_some(())
@@ -31,7 +31,7 @@ pub(super) fn wait_for_point(site: &Site, topic: &str, end: i64) {
 }
 
 /// Keeps the current point the last.
-fn stop_points(site: &Site) {
+fn stop_points(site: &TieredCluster) {
     site.when(|it| is_put(it, "/catalog/"), Action::Status(403));
 }
 
@@ -39,7 +39,7 @@ fn lines(numbers: Range<i64>) -> String {
     numbers.map(|it| format!("{it}\n")).collect()
 }
 
-fn values(site: &Site, topic: &str) -> Vec<String> {
+fn values(site: &TieredCluster, topic: &str) -> Vec<String> {
     site.cluster
         .output(&format!("consume {topic} --from-beginning -e -q"))
         .lines()
@@ -47,7 +47,7 @@ fn values(site: &Site, topic: &str) -> Vec<String> {
         .collect()
 }
 
-fn run_pipeline(site: &Site, dir: &Path, source: &str, sink: &str) {
+fn run_pipeline(site: &TieredCluster, dir: &Path, source: &str, sink: &str) {
     let (path, text) = (
         dir.join("pipeline.toml"),
         format!("name = '{sink}'\n[source]\n{source}\n[sink]\ntype = 'topic'\ntopic = '{sink}'"),
@@ -59,7 +59,8 @@ fn run_pipeline(site: &Site, dir: &Path, source: &str, sink: &str) {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
-    let (mut site, dir) = (Site::start(1, "purlin.remote.upload.interval.ms"), scratch("points-"));
+    let (mut site, dir) =
+        (TieredCluster::start(1, "purlin.remote.upload.interval.ms"), scratch("points-"));
     site.cluster.create_topic("out", 1, 1, &TIERED);
     site.create(&[1], "");
     site.write(0..20);
@@ -70,7 +71,8 @@ fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
             .pop()
             .filter(|it| String::from_utf8_lossy(&it.1).contains("\"uploaded\":[0]"))
     });
-    let copy = |site: &Site| run_pipeline(site, dir.path(), "type = 'topic'\ntopic = 't'", "out");
+    let copy =
+        |site: &TieredCluster| run_pipeline(site, dir.path(), "type = 'topic'\ntopic = 't'", "out");
     copy(&site);
     eventually("its offset in the catalog", || {
         site.objects("/catalog/")
@@ -85,9 +87,9 @@ fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_file_source_continues_exactly_after_a_loss_and_after_a_clean_stop_of_three_nodes() {
-    let (mut site, dir) = (Site::start(3, ""), scratch("points-"));
+    let (mut site, dir) = (TieredCluster::start(3, ""), scratch("points-"));
     site.cluster.create_topic("t", 1, 3, &TIERED);
-    let import = |site: &Site, end| {
+    let import = |site: &TieredCluster, end| {
         let path = dir.path().join("input");
         std::fs::write(&path, lines(0..end)).unwrap();
         run_pipeline(
@@ -158,7 +160,8 @@ async fn count(bootstrap: &str, name: &str, is_over: &AtomicBool) {
 #[test]
 #[ignore = "tests/tier long"]
 fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
-    let (mut site, dir) = (Site::start(3, "log.cleaner.backoff.ms=200"), scratch("points-"));
+    let (mut site, dir) =
+        (TieredCluster::start(3, "log.cleaner.backoff.ms=200"), scratch("points-"));
     site.create(&[2], TIERED_TOPIC);
     audit::create(
         &mut site.cluster,
@@ -188,7 +191,7 @@ fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
     });
     drop(site);
     for objects in buckets {
-        let (site, _) = Site::restored_from(objects, "");
+        let (site, _) = TieredCluster::restored_from(objects, "");
         let (log, table) = (values(&site, "t"), values(&site, "table"));
         for name in names {
             let committed = block_on(async {
@@ -207,17 +210,17 @@ fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
     }
 }
 
-pub(super) fn set(site: &Site, key: &str, value: Option<&str>) -> i64 {
+pub(super) fn set(site: &TieredCluster, key: &str, value: Option<&str>) -> i64 {
     site.send_to(0, audit::record(now_ms(), key, value).build()) + 1
 }
 
-pub(super) fn records(site: &Site, topic: &str) -> Vec<Value> {
+pub(super) fn records(site: &TieredCluster, topic: &str) -> Vec<Value> {
     let text = site.cluster.output(&format!("consume {topic} --from-beginning -e -q -o jsonl"));
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// `key=value …`, without the key `filler`.
-pub(super) fn table(site: &Site, topic: &str) -> String {
+pub(super) fn table(site: &TieredCluster, topic: &str) -> String {
     let latest: BTreeMap<_, _> = records(site, topic)
         .into_iter()
         .map(|it| (it["key"].as_str().unwrap().to_owned(), it["value"].clone()))
@@ -232,7 +235,7 @@ pub(super) fn table(site: &Site, topic: &str) -> String {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() {
-    let mut site = Site::start(1, "log.cleaner.backoff.ms=20");
+    let mut site = TieredCluster::start(1, "log.cleaner.backoff.ms=20");
     site.create(&[1], TABLE);
     wait_for_point(&site, "t", set(&site, "first", Some("kept")));
     // The copy reads the last manifest before the log.
@@ -252,7 +255,7 @@ fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() 
 #[test]
 #[ignore = "tests/tier long"]
 fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_and_its_topic() {
-    let mut site = Site::start(3, "log.cleaner.backoff.ms=20");
+    let mut site = TieredCluster::start(3, "log.cleaner.backoff.ms=20");
     site.create(&[1, 2, 3], TABLE);
     set(&site, "kept", Some("1"));
     wait_for_point(&site, "t", set(&site, "erased", Some("secret")));
@@ -304,7 +307,7 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_an
 #[test]
 #[ignore = "tests/tier long"]
 fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..6);
     site.cluster.output("group seek readers --topic t --to 2");
@@ -330,7 +333,7 @@ fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay(
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_point() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=4000"));
     site.write(0..3);
     site.cluster.output("group seek readers --topic t --to 3");
@@ -341,7 +344,8 @@ fn soak_a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the
         site.wait_tiered(end);
         site.wait_for(EARLIEST, end - 8);
     }
-    let read = |site: Site| site.cluster.output("consume t -g readers -e -q").lines().count();
+    let read =
+        |site: TieredCluster| site.cluster.output("consume t -g readers -e -q").lines().count();
     eventually("the last head", || (read(site.restored("").0) == 27).then_some(()));
     site.objects("/retired/").iter().skip(1).for_each(|(name, _)| site.s3.remove(name));
     assert!(site.restored("").1["warnings"].to_string().contains("groups skip records"));
@@ -350,7 +354,7 @@ fn soak_a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the
 #[test]
 #[ignore = "tests/tier long"]
 fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(
         &[1],
         "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.bytes=4096",
@@ -385,11 +389,11 @@ fn a_restore_needs_no_head_and_no_manifest_of_a_snapshot_and_a_lost_catalog_is_w
         ("purlin.remote.snapshot.enable=true", ".index"),
         ("remote.storage.enable=true", "/heads/"),
     ] {
-        let mut site = Site::start(1, "");
+        let mut site = TieredCluster::start(1, "");
         site.create(&[1], configs);
         site.write(0..6);
         wait_for_point(&site, "t", 6);
-        let remove = |site: &Site, part| {
+        let remove = |site: &TieredCluster, part| {
             site.objects(part).iter().for_each(|(name, _)| site.s3.remove(name))
         };
         remove(&site, "/catalog/");
@@ -407,7 +411,7 @@ fn a_restore_needs_no_head_and_no_manifest_of_a_snapshot_and_a_lost_catalog_is_w
 #[test]
 #[ignore = "tests/tier long"]
 fn a_restore_says_why_its_point_is_old() {
-    let mut site = Site::start(3, "");
+    let mut site = TieredCluster::start(3, "");
     site.create(&[3], TIERED_TOPIC);
     for id in [3, 2] {
         assert!(site.cluster.node(id).terminate().success());
@@ -419,7 +423,7 @@ fn a_restore_says_why_its_point_is_old() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_catalog_and_a_point_that_fail_for_a_minute_are_reported() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     site.write(0..3);
     wait_for_point(&site, "t", 3);
     site.when(|it| is_put(it, ""), Action::Status(403));
@@ -437,7 +441,7 @@ fn a_catalog_and_a_point_that_fail_for_a_minute_are_reported() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_bucket_that_is_copied_long_after_it_was_listed_restores() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
     let write = |end| {
         site.write(end - 3..end);
@@ -458,7 +462,7 @@ fn a_bucket_that_is_copied_long_after_it_was_listed_restores() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwards() {
-    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
     audit::create(&mut site.cluster, "table", &[1], TABLE);
     site.write(0..6);
@@ -477,7 +481,7 @@ fn a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwar
 #[test]
 #[ignore = "tests/tier long"]
 fn a_restore_does_not_resume_across_transactions_of_its_source() {
-    let mut source = Site::start(1, "");
+    let mut source = TieredCluster::start(1, "");
     source.create(&[1], TIERED_TOPIC);
     source.write(0..3);
     wait_for_point(&source, "t", 3);
@@ -504,7 +508,7 @@ fn a_restore_does_not_resume_across_transactions_of_its_source() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
-    let mut site = Site::start(3, "offsets.topic.num.partitions=1");
+    let mut site = TieredCluster::start(3, "offsets.topic.num.partitions=1");
     let keeper = site.cluster.controller().expect("a controller");
     let lost = keeper % 3 + 1;
     site.create(&[lost], TIERED_TOPIC);
@@ -526,7 +530,7 @@ fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
     other.write(&site.cluster, "free", "key", Some("alone"));
     other.end(&site.cluster, true);
     wait_for_point(&site, "free", 2);
-    let all = |site: &Site| ["t", "tied", "free"].map(|it| values(site, it).concat());
+    let all = |site: &TieredCluster| ["t", "tied", "free"].map(|it| values(site, it).concat());
     let (restored, report) = site.restored("");
     assert_eq!(all(&restored), ["", "", "alone"]);
     let warnings = report["warnings"].to_string();
@@ -545,7 +549,7 @@ fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() {
-    let mut site = Site::start(3, "offsets.topic.num.partitions=1");
+    let mut site = TieredCluster::start(3, "offsets.topic.num.partitions=1");
     let keeper = site.cluster.controller().expect("a controller");
     let lost = keeper % 3 + 1;
     site.create(&[lost], "");
@@ -577,7 +581,7 @@ fn soak_points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() 
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_points_go_on_without_a_topic_whose_uploads_keep_failing() {
-    let mut site = Site::start(1, "purlin.remote.upload.interval.ms=1000");
+    let mut site = TieredCluster::start(1, "purlin.remote.upload.interval.ms=1000");
     site.create(&[1], TABLE);
     site.cluster.create_topic("free", 1, 1, &TIERED);
     wait_for_point(&site, "t", set(&site, "key", Some("old")));
@@ -596,7 +600,7 @@ fn soak_points_go_on_without_a_topic_whose_uploads_keep_failing() {
 fn points_go_on_while_large_topics_upload_over_a_slow_link() {
     const QUOTA: &str = "remote.log.manager.copy.max.bytes.per.second";
     const LINES: usize = 2_000;
-    let site = Site::start(1, "offsets.topic.num.partitions=1");
+    let site = TieredCluster::start(1, "offsets.topic.num.partitions=1");
     let fill = |topic: &str| {
         let input = tempfile::NamedTempFile::new().unwrap();
         let lines = (0..LINES).map(|number| format!("{number},<<{number:08}>>{:990}\n", ""));
@@ -648,7 +652,7 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_group_that_is_newer_than_the_point_is_named() {
-    let mut site = Site::start(1, "offsets.topic.num.partitions=1");
+    let mut site = TieredCluster::start(1, "offsets.topic.num.partitions=1");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..3);
     site.cluster.create_topic("known", 1, 1, &TIERED);
@@ -678,7 +682,7 @@ fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_sche
     const SCHEMA_BYTES: usize = 300_000;
     let settings = "purlin.remote.delete.grace.ms offsets.topic.num.partitions=1 \
         purlin.schema.registry.listener=127.0.0.1:0";
-    let (mut site, dir) = (Site::start(1, settings), scratch("points-"));
+    let (mut site, dir) = (TieredCluster::start(1, settings), scratch("points-"));
     let doc = "x".repeat(SCHEMA_BYTES);
     let schema = serde_json::json!({"type": "record", "name": "R", "doc": doc, "fields": []});
     let path = dir.path().join("large.avsc");
@@ -723,7 +727,7 @@ fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_sche
 #[test]
 #[ignore = "tests/tier long"]
 fn a_restore_from_the_bucket_brings_memberships_back() {
-    let site = Site::start(1, "");
+    let site = TieredCluster::start(1, "");
     site.cluster.output("topic create t -p 1 -c remote.storage.enable=true");
     site.cluster.output("user group add devs ann");
     eventually("the catalog", || {

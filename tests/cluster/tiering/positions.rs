@@ -1,6 +1,6 @@
 //! A group's lag, age and deleted offsets, and `-N`, in every place that shows them.
 
-use super::site::{Site, is_get};
+use super::site::{TieredCluster, is_get};
 use crate::audit;
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::data::Chance;
@@ -36,7 +36,7 @@ struct Commit {
 type Expected = (i64, Option<i64>, RangeInclusive<i64>);
 
 struct Run {
-    site: Site,
+    site: TieredCluster,
     http: String,
     chance: Chance,
     model: Model,
@@ -285,7 +285,8 @@ fn seen(record: &Value) -> Seen {
 #[test]
 #[ignore = "tests/tier long"]
 fn every_place_shows_the_positions_of_the_reference_model() {
-    let mut site = Site::start(3, "offsets.topic.num.partitions=3 log.cleaner.backoff.ms=200");
+    let mut site =
+        TieredCluster::start(3, "offsets.topic.num.partitions=3 log.cleaner.backoff.ms=200");
     let ports = Ports::reserve();
     let [http, ..] = ports.addresses("127.0.0.1");
     site.cluster.node(1).terminate();

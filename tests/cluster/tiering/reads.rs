@@ -2,7 +2,7 @@
 
 use super::s3::Action;
 use super::site::{
-    EARLIEST, LOCAL, PENDING, Site, TIERED, TIERED_TOPIC, is_get, list_request, numbered,
+    EARLIEST, LOCAL, PENDING, TIERED, TIERED_TOPIC, TieredCluster, is_get, list_request, numbered,
 };
 use crate::audit;
 use crate::common::cluster::metric;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 #[test]
 fn scenario_1_an_existing_topic_reads_the_same_from_the_bucket_on_every_codec() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], "segment.bytes=1024");
     let codecs = ["none", "gzip", "snappy", "lz4", "zstd"];
     for (number, codec) in codecs.iter().cycle().take(30).enumerate() {
@@ -45,7 +45,7 @@ fn scenario_1_an_existing_topic_reads_the_same_from_the_bucket_on_every_codec() 
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_15_an_offset_that_was_compacted_away_leads_to_the_next_record() {
-    let mut site = Site::start(1, "log.cleaner.backoff.ms=50");
+    let mut site = TieredCluster::start(1, "log.cleaner.backoff.ms=50");
     site.create(&[1], "cleanup.policy=compact segment.bytes=4096 min.cleanable.dirty.ratio=0.01");
     for key in [0, 9, 9, 9, 9, 9, 9, 7, 9, 1] {
         site.send_to(0, numbered(key, now_ms()).build());
@@ -67,7 +67,7 @@ fn scenario_15_an_offset_that_was_compacted_away_leads_to_the_next_record() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_16_a_download_outlasts_the_fetches_that_wait_for_it() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..9);
     site.wait_tiered(9);
@@ -87,7 +87,7 @@ fn scenario_16_a_download_outlasts_the_fetches_that_wait_for_it() {
 }
 
 /// Fetches from these offsets, moves them on, and returns the bytes that came.
-fn fetch_all(site: &Site, offsets: &mut BTreeMap<i32, i64>, max_wait_ms: i32) -> usize {
+fn fetch_all(site: &TieredCluster, offsets: &mut BTreeMap<i32, i64>, max_wait_ms: i32) -> usize {
     let partitions = offsets.iter().map(|(index, offset)| FetchPartition {
         partition: PartitionIndex(*index),
         fetch_offset: Offset(*offset),
@@ -123,7 +123,7 @@ fn fetch_all(site: &Site, offsets: &mut BTreeMap<i32, i64>, max_wait_ms: i32) ->
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_a_hot_one() {
-    let site = Site::start(1, "purlin.remote.cache.bytes=1048576");
+    let site = TieredCluster::start(1, "purlin.remote.cache.bytes=1048576");
     site.cluster.create_topic("t", 101, 1, &[("retention.ms", "-1")]);
     for index in (0..100).flat_map(|index| [index; 2]) {
         site.send_to(index, audit::record(1, "", Some(&"x".repeat(25_000))).build());
@@ -157,12 +157,12 @@ fn scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], "segment.bytes=4096");
     site.write(0..9);
     site.alter(TIERED_TOPIC);
     site.wait_tiered(9);
-    let assert_fails = |site: &Site| {
+    let assert_fails = |site: &TieredCluster| {
         eventually("an error", || {
             let row = site.leader().fetch("t", 0);
             assert!(
@@ -211,7 +211,7 @@ fn soak_scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_del
 #[test]
 #[ignore = "tests/tier long"]
 fn a_sweep_reports_a_missing_object_that_nobody_reads() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.write(0..3);
     site.wait_for_exactly(0..3);
     let (name, _) = site.objects(".data").remove(0);
@@ -227,13 +227,13 @@ fn a_sweep_reports_a_missing_object_that_nobody_reads() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], "segment.bytes=4096 retention.ms=-1");
     let mut times = vec![30, 10, 20, 50, 40, 90, 60, 90, 15, 70, 25, 80];
-    let write = |site: &Site, time| site.send_to(0, numbered(0, time).build());
+    let write = |site: &TieredCluster, time| site.send_to(0, numbered(0, time).build());
     times.iter().for_each(|time| _ = write(&site, *time));
     let special =
-        |site: &Site| [-1, EARLIEST, -3, LOCAL, TIERED, PENDING].map(|it| site.offset(it));
+        |site: &TieredCluster| [-1, EARLIEST, -3, LOCAL, TIERED, PENDING].map(|it| site.offset(it));
     assert_eq!(special(&site), [12, 0, 5, 0, -1, -1]);
     site.alter(TIERED_TOPIC);
     site.wait_tiered(12);
@@ -264,7 +264,7 @@ fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() 
 #[ignore = "tests/tier long"]
 fn soak_a_slow_reader_of_many_cold_partitions_costs_at_most_twice_what_it_gets() {
     const PARTITIONS: i32 = 24;
-    let site = Site::start(1, "purlin.remote.cache.bytes=16777216");
+    let site = TieredCluster::start(1, "purlin.remote.cache.bytes=16777216");
     site.cluster.create_topic("t", PARTITIONS, 1, &[("retention.ms", "-1")]);
     let batch = audit::record(1, "", Some(&"x".repeat(250_000))).build();
     (0..PARTITIONS * 16).for_each(|at| _ = site.send_to(at / 16, batch.clone()));

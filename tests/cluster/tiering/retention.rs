@@ -1,7 +1,7 @@
 //! Expiry, DeleteRecords, and turning tiering on and off.
 
 use super::s3::Action;
-use super::site::{EARLIEST, LOCAL, PENDING, Site, TIERED, is_put, numbered};
+use super::site::{EARLIEST, LOCAL, PENDING, TIERED, TieredCluster, is_put, numbered};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 use purlin_base::protocol::ErrorCode;
@@ -9,7 +9,7 @@ use purlin_base::protocol::ErrorCode;
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.alter(&format!("retention.bytes=20000 retention.ms={}", i64::MAX));
     site.write(0..6);
     site.wait_tiered(6);
@@ -29,7 +29,7 @@ fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_log_that_is_emptied_before_its_first_upload_leaves_its_end_in_the_bucket() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     // A partition that never had a record needs no head.
     crate::audit::create(&mut site.cluster, "unused", &[1], "remote.storage.enable=true");
     site.when(|request| is_put(request, ".data"), Action::Status(403));
@@ -46,7 +46,7 @@ fn a_log_that_is_emptied_before_its_first_upload_leaves_its_end_in_the_bucket() 
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     site.write(0..12);
     site.wait_tiered(12);
     site.when(|it| is_put(it, ""), Action::Status(403));
@@ -73,7 +73,7 @@ fn scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_14_pausing_copies_or_turning_tiering_off_and_on_leaves_no_hole() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.write(0..9);
     site.wait_tiered(9);
     for refused in
@@ -114,7 +114,7 @@ fn scenario_14_pausing_copies_or_turning_tiering_off_and_on_leaves_no_hole() {
 #[test]
 #[ignore = "tests/tier long"]
 fn records_expire_by_age_through_index_pages() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], "retention.ms=-1");
     let now = now_ms();
     for offset in 0..300 {
@@ -140,7 +140,7 @@ fn records_expire_by_age_through_index_pages() {
 #[test]
 #[ignore = "tests/tier long"]
 fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(
         &[1],
         "remote.storage.enable=true segment.bytes=4096 local.retention.ms=100 retention.ms=200",
@@ -156,7 +156,7 @@ fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_partition_whose_records_all_expired_continues_after_an_outage() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
     site.wait_tiered(9);
     site.alter("retention.ms=1");

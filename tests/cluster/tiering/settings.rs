@@ -1,10 +1,10 @@
 //! The settings and topic configs of tiered storage.
 
-use super::site::Site;
+use super::site::TieredCluster;
 use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, node, purlin, scratch};
+use crate::common::{Node, purlin, scratch};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 
@@ -37,7 +37,7 @@ fn a_wrong_url_or_missing_credentials_stop_a_start_before_it_creates_anything() 
         ("s3://bucket/prod", "purlin.remote.instance.credentials=true"),
         ("file:///b --set=remote.log.storage.system.enable=false", "remove one of the two"),
     ] {
-        let mut command = node::command_in(&data, &["join", "--seed", &address]);
+        let mut command = Node::in_dir(&data).command(&["join", "--seed", &address]);
         for name in ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"] {
             command.env(name, format!("http://{address}"));
         }
@@ -61,7 +61,7 @@ fn a_url_is_no_data_directory() {
 #[test]
 #[ignore = "tests/tier long"]
 fn topic_configs_follow_kafkas_rules() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     let cluster = &site.cluster;
     for (configs, cause) in [
         ("cleanup.policy=compact,delete", "cannot be compacted"),
@@ -104,8 +104,7 @@ fn one_nodes_url_serves_the_cluster_despite_restarts_a_wrong_node_and_its_remova
     let folder = scratch("tiering-");
     let path = |name: &str| folder.path().join(name);
     let url = |name: &str| format!("--set=purlin.remote.url=file://{}", path(name).display());
-    let start =
-        |name, how: &[&str]| Node::start_at(NodeLocation::loopback(&path(name)), how, Vec::new());
+    let start = |name, how: &[&str]| Node::in_dir(&path(name)).start(how);
     let first = start("1", &["init", &url("right")]);
     let seed = format!("--seed={}", first.ready().rpc);
     let (second, third) =

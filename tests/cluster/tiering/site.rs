@@ -2,7 +2,7 @@
 
 use super::s3::{Action, Request, Server};
 use crate::audit;
-use crate::common::cluster::{Cluster, Plan};
+use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
@@ -28,7 +28,7 @@ pub const PENDING: i64 = -6;
 pub const TIERED_TOPIC: &str =
     "remote.storage.enable=true segment.bytes=4096 local.retention.bytes=1";
 
-pub struct Site {
+pub struct TieredCluster {
     pub cluster: Cluster,
     pub s3: Server,
     _dir: tempfile::TempDir,
@@ -60,7 +60,7 @@ pub fn is_get(request: &Request, part: &str) -> bool {
     request.method == "GET" && request.key.contains(part)
 }
 
-impl Site {
+impl TieredCluster {
     /// Node N has the access key `node-key-N`, and deletes at once. `settings` are `KEY=VALUE`
     /// words; a bare key keeps its default.
     pub fn start(nodes: usize, settings: &str) -> Self {
@@ -87,8 +87,7 @@ impl Site {
             .filter(is_kept)
             .chain(settings.split_whitespace().filter(|it| it.contains('=')));
         let extra = words.map(|word| format!("--set={word}")).collect();
-        let cluster =
-            Cluster::start_plan(Plan { locations: (1..=nodes).map(location).collect(), extra });
+        let cluster = Cluster::at((1..=nodes).map(location).collect()).flags(extra).start();
         Self { cluster, s3, _dir: dir }
     }
 

@@ -1,7 +1,7 @@
 //! Stores that cannot delete several objects with one request.
 
 use super::s3::{Action, Request, Server};
-use super::site::Site;
+use super::site::TieredCluster;
 use crate::common::script::Shell;
 use crate::common::wait::eventually;
 use crate::common::{Node, NodeLocation, scratch};
@@ -18,7 +18,7 @@ fn a_store_like_googles_needs_no_batches() {
     let settings = ["url=gs://bucket/prod", "upload.interval.ms=100", "delete.grace.ms=0"];
     let settings = settings.map(|setting| format!("--set=purlin.remote.{setting}"));
     let location = NodeLocation { within, ..NodeLocation::loopback(&dir.path().join("data")) };
-    let node = Node::start_at(location, &["init"], settings.into());
+    let node = Node::at(location).flags(settings.into()).start(&["init"]);
     let shell = Shell::new(node.bootstrap());
     let has_records = || store.objects().keys().any(|key| key.ends_with(".data"));
 
@@ -31,7 +31,7 @@ fn a_store_like_googles_needs_no_batches() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_store_like_s3_gets_bulk_deletes_after_one_failure_and_can_do_without() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     // Each upload deletes the head before it.
     let deletes_head = |request: &Request| request.is_bulk && request.key.contains("/heads/");
     let is_first = AtomicBool::new(true);

@@ -2,7 +2,7 @@
 
 use super::points::{TABLE, records, set, table, wait_for_point};
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_get, is_put};
+use super::site::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::now_ms;
@@ -25,17 +25,17 @@ fn moment() -> i64 {
     time
 }
 
-fn report(site: &Site, flags: &str) -> Value {
+fn report(site: &TieredCluster, flags: &str) -> Value {
     serde_json::from_str(&site.with_keys(&format!("{RESTORE} -o json {flags}"))).expect("JSON")
 }
 
-fn table_at(site: &Site, at: i64) -> String {
+fn table_at(site: &TieredCluster, at: i64) -> String {
     report(site, &format!("--at {at} -t t --as t{at} -c purlin.remote.snapshot.enable=false"));
     table(site, &format!("t{at}"))
 }
 
 /// Returns the message.
-fn assert_refused(site: &Site, flags: &str, cause: &str) -> String {
+fn assert_refused(site: &TieredCluster, flags: &str, cause: &str) -> String {
     let line = format!("{RESTORE} {flags}");
     let mut command = purlin_at(&site.cluster.bootstrap(), &Vec::from_iter(line.split(' ')));
     let ended = finish(command.envs(site.s3.variables("operator-key")));
@@ -44,12 +44,12 @@ fn assert_refused(site: &Site, flags: &str, cause: &str) -> String {
 }
 
 /// A clean stop takes a point, and the next keeper knows only the bucket.
-fn restart(site: &mut Site) {
+fn restart(site: &mut TieredCluster) {
     assert!(site.cluster.node(1).terminate().success());
     site.cluster.restart(1);
 }
 
-fn compact_away(site: &Site, value: &str) {
+fn compact_away(site: &TieredCluster, value: &str) {
     eventually("compaction", || {
         set(site, "filler", Some(""));
         records(site, "t").iter().all(|it| it["value"] != value).then_some(())
@@ -59,7 +59,7 @@ fn compact_away(site: &Site, value: &str) {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], TABLE);
     set(&site, "a", Some("1"));
     let end = set(&site, "b", Some("2"));
@@ -80,7 +80,7 @@ fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
 #[test]
 #[ignore = "tests/tier long"]
 fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
-    let mut site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
+    let mut site = TieredCluster::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
     site.create(&[1], &TABLE.replace("policy=compact", "policy=delete"));
     site.when(|it| is_put(it, ".data"), Action::Status(403));
     set(&site, "key", Some("first"));
@@ -99,7 +99,7 @@ fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_undo_downloads_a_saved_log_once() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], SAVED);
     let before = moment();
     site.write(0..3);
@@ -112,7 +112,7 @@ fn an_undo_downloads_a_saved_log_once() {
 
 /// Uploads three records to a new `t`, and writes a fourth after `topic alter` with these flags.
 /// Returns the flags of a restore into `back`.
-fn write_past_the_bucket(site: &mut Site, configs: &str, flags: &str) -> String {
+fn write_past_the_bucket(site: &mut TieredCluster, configs: &str, flags: &str) -> String {
     site.create(&[1], configs);
     let before = moment();
     site.write(0..3);
@@ -126,7 +126,7 @@ fn write_past_the_bucket(site: &mut Site, configs: &str, flags: &str) -> String 
 #[ignore = "tests/tier long"]
 fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
     for (configs, off) in [(TIERED_TOPIC, TIER_OFF), (SAVED, SNAPSHOTS_UNSET)] {
-        let mut site = Site::start(1, GRACE);
+        let mut site = TieredCluster::start(1, GRACE);
         let flags = write_past_the_bucket(&mut site, configs, off);
         site.cluster.output("topic delete t");
         assert!(!site.cluster.output("cluster health -o json").contains("remote_deletion_unsaved"));
@@ -139,7 +139,7 @@ fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], &format!("{SAVED} cleanup.policy=compact,delete"));
     site.write(0..3);
     site.cluster.output("topic delete-records t --before 3");
@@ -157,7 +157,7 @@ fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_snapshot_that_outlasts_the_record_of_an_unsaved_deletion_is_not_passed_off_as_whole() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], SAVED);
     site.write(0..3);
     site.cluster.output("topic delete-records t --before 1");
@@ -177,7 +177,7 @@ fn a_snapshot_that_outlasts_the_record_of_an_unsaved_deletion_is_not_passed_off_
 #[test]
 #[ignore = "tests/tier long"]
 fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
-    let mut site = Site::start(1, GRACE);
+    let mut site = TieredCluster::start(1, GRACE);
     let flags = write_past_the_bucket(&mut site, TIERED_TOPIC, "-c remote.copy.lag.ms=3600000");
     site.when(|it| is_put(it, ""), Action::Status(403));
     site.write(4..5);
@@ -192,7 +192,7 @@ fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_topic_that_a_client_recreated_hides_the_deleted_one_only_in_its_own_time() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], TABLE);
     set(&site, "key", Some("earlier"));
     site.cluster.output("topic delete t");
@@ -207,7 +207,7 @@ fn a_topic_that_a_client_recreated_hides_the_deleted_one_only_in_its_own_time() 
 #[test]
 #[ignore = "tests/tier long"]
 fn an_earlier_topic_is_not_passed_off_as_one_that_was_never_uploaded() {
-    let mut site = Site::start(1, DEFAULTS);
+    let mut site = TieredCluster::start(1, DEFAULTS);
     site.create(&[1], TABLE);
     set(&site, "key", Some("earlier"));
     let earlier = moment();
@@ -226,7 +226,7 @@ fn an_earlier_topic_is_not_passed_off_as_one_that_was_never_uploaded() {
 #[ignore = "tests/tier long"]
 fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
     for configs in [TIERED_TOPIC, SAVED] {
-        let mut site = Site::start(1, GRACE);
+        let mut site = TieredCluster::start(1, GRACE);
         site.create(&[1], configs);
         let before = moment();
         for end in [3, 6, 9] {
@@ -246,7 +246,7 @@ fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact() {
-    let mut site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
+    let mut site = TieredCluster::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
     site.create(&[1], &format!("{TABLE} min.compaction.lag.ms=3600000"));
     let times = ["good", "better", "bad"].map(|value| {
         set(&site, "key", Some(value));
@@ -281,7 +281,7 @@ fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact
 #[test]
 #[ignore = "tests/tier long"]
 fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_period_was_raised() {
-    let mut site = Site::start(1, &format!("{GRACE}=500"));
+    let mut site = TieredCluster::start(1, &format!("{GRACE}=500"));
     site.create(&[1], TIERED_TOPIC);
     // No object has records from both sides of the deletion.
     for (start, end) in [(0, 9), (9, 12)] {
@@ -311,7 +311,7 @@ fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_perio
 #[test]
 #[ignore = "tests/tier long"]
 fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
-    let mut site = Site::start(1, GRACE);
+    let mut site = TieredCluster::start(1, GRACE);
     site.create(&[1], SAVED);
     let (before, mut producer) = (moment(), Transactional::start(&site.cluster, "writer"));
     let remove_upto = |end| {
@@ -336,7 +336,7 @@ fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_interrupted_undo_resumes_although_producers_went_on() {
-    let mut site = Site::start(1, GRACE);
+    let mut site = TieredCluster::start(1, GRACE);
     site.create(&[1], "remote.storage.enable=true");
     site.write(0..3);
     wait_for_point(&site, "t", 3);
@@ -353,7 +353,7 @@ fn an_interrupted_undo_resumes_although_producers_went_on() {
 #[test]
 #[ignore = "tests/tier long"]
 fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
-    let mut site = Site::start(1, GRACE);
+    let mut site = TieredCluster::start(1, GRACE);
     site.create(&[1], TIERED_TOPIC);
     wait_for_point(&site, "t", set(&site, "tiered", Some("0")));
     site.cluster.output("topic delete t");
@@ -382,7 +382,7 @@ fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_crash_before_a_point_is_written_hides_nothing_and_later_all_adds_what_was_removed_since() {
-    let mut site = Site::start(1, GRACE);
+    let mut site = TieredCluster::start(1, GRACE);
     site.create(&[1], &TABLE.replace("=compact", "=compact,delete"));
     wait_for_point(&site, "t", set(&site, "a", Some("1")));
     let refused = site.when(|it| is_put(it, "/catalog/"), Action::Status(403));

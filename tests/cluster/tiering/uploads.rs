@@ -1,7 +1,7 @@
 //! Uploads through crashes and outages.
 
 use super::s3::{Action, Server};
-use super::site::{LOCAL, PENDING, Site, TIERED, TIERED_TOPIC, is_get, is_put};
+use super::site::{LOCAL, PENDING, TIERED, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::{Transactional, committed};
 use crate::common::wait::{LIMIT, Wait, eventually};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_writes() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     site.write(0..6);
     site.wait_tiered(6);
     let steps = [("PUT", ".data"), ("PUT", ".index"), ("PUT", "/heads/"), ("DELETE", "/heads/")];
@@ -40,7 +40,7 @@ fn soak_scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_m
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     let seen = Mutex::new(BTreeSet::new());
     let is_first = move |key: &str| seen.lock().unwrap().insert(key.to_owned());
     let hits = site.when(move |it| is_put(it, "") && is_first(&it.key), Action::LoseResponse);
@@ -62,7 +62,7 @@ fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
 fn soak_scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
     let s3 = Server::start().unwrap();
     s3.set_rule(|_| Action::Status(503));
-    let mut site = Site::start_on(s3, 1, "");
+    let mut site = TieredCluster::start_on(s3, 1, "");
     site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=1"));
     site.write(0..9);
     site.wait_for_finding("bucket");
@@ -89,7 +89,7 @@ fn soak_scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_stop_moves_its_leaders_before_it_waits_for_the_bucket() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     site.write(0..3);
     site.wait_tiered(3);
     let hanging = site.when(|_| true, Action::Hang);
@@ -106,7 +106,7 @@ fn a_stop_moves_its_leaders_before_it_waits_for_the_bucket() {
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_bucket() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..3);
     let mut producer = Transactional::start(&site.cluster, "id");
@@ -132,7 +132,7 @@ fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_buck
 #[test]
 #[ignore = "tests/tier long"]
 fn scenario_13_a_topic_that_is_deleted_during_an_upload_leaves_nothing_to_its_successor() {
-    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    let mut site = TieredCluster::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
     site.wait_tiered(9);
     let hanging = site.when(|it| is_put(it, ".data"), Action::Hang);
@@ -158,7 +158,7 @@ fn a_node_that_reaches_another_bucket_uploads_nothing() {
         true => Action::Status(404),
         false => Action::Serve,
     });
-    let mut site = Site::start_on(s3, 2, "");
+    let mut site = TieredCluster::start_on(s3, 2, "");
     site.create(&[2], TIERED_TOPIC);
     site.write(0..6);
     site.wait_for_finding("marker");
@@ -170,7 +170,7 @@ fn a_node_that_reaches_another_bucket_uploads_nothing() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
-    let site = Site::with_topic(1, &[1]);
+    let site = TieredCluster::with_topic(1, &[1]);
     site.write(0..3);
     site.wait_tiered(3);
     site.when(|it| it.method == "LIST", Action::Status(403));
@@ -186,7 +186,7 @@ fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_copy_lag_keeps_the_newest_segments_local() {
-    let mut site = Site::start(1, "");
+    let mut site = TieredCluster::start(1, "");
     let lag = "remote.copy.lag.ms=-1 remote.copy.lag.bytes=6000";
     site.create(&[1], &format!("remote.storage.enable=true segment.bytes=4096 {lag}"));
     site.write(0..12);
@@ -199,7 +199,7 @@ fn a_copy_lag_keeps_the_newest_segments_local() {
 #[test]
 #[ignore = "tests/tier long"]
 fn uploads_follow_a_rotated_key_file_and_a_demand_for_checksums() {
-    let mut site = Site::with_topic(1, &[1]);
+    let mut site = TieredCluster::with_topic(1, &[1]);
     site.write(0..3);
     site.wait_tiered(3);
     site.s3.set_rule(|it| match &*it.access_key {
@@ -216,14 +216,14 @@ fn uploads_follow_a_rotated_key_file_and_a_demand_for_checksums() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
-    let mut site = Site::start(1, "purlin.remote.upload.interval.ms");
+    let mut site = TieredCluster::start(1, "purlin.remote.upload.interval.ms");
     site.create(&[1], "remote.storage.enable=true");
     eventually("a catalog", || site.objects("/catalog/").pop());
     site.write(0..3);
     site.cluster.output("group seek readers --topic t --to 2");
     site.write(3..6);
     assert!(site.cluster.node(1).terminate().success());
-    let site = Site::start_on(site.s3, 1, "");
+    let site = TieredCluster::start_on(site.s3, 1, "");
     site.with_keys("cluster restore s3://bucket/prod");
     site.assert_log(0..6);
     assert_eq!(site.cluster.output("consume t -g readers -e -q").lines().count(), 4);
@@ -234,11 +234,11 @@ fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
 fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
     let (s3, once) = (Server::start().unwrap(), Mutex::new(Some(Duration::from_secs(2))));
     s3.set_rule(move |_| once.lock().unwrap().take().map_or(Action::Serve, Action::Delay));
-    let mut site = Site::start_on(s3, 1, "");
+    let mut site = TieredCluster::start_on(s3, 1, "");
     site.create(&[1], "remote.storage.enable=true");
     site.write(0..3);
     assert!(site.cluster.node(1).terminate().success());
-    let site = Site::start_on(site.s3, 1, "");
+    let site = TieredCluster::start_on(site.s3, 1, "");
     site.with_keys("cluster restore s3://bucket/prod");
     site.assert_log(0..3);
 }
@@ -249,7 +249,7 @@ fn a_trickle_is_uploaded_once_per_interval() {
     const INTERVAL_MS: u128 = 3_000;
     let settings =
         format!("purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms={INTERVAL_MS}");
-    let mut site = Site::start(1, &settings);
+    let mut site = TieredCluster::start(1, &settings);
     site.create(&[1], "remote.storage.enable=true");
     let uploads = site.when(|it| is_put(it, ".data"), Action::Delay(Duration::from_millis(100)));
     let mut offset = 0;

@@ -8,9 +8,9 @@ use purlin_base::protocol::messages::metadata::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
 use purlin_node::RunningNode;
-use purlin_settings::config::{HostPort, StartMode};
+use purlin_settings::config::StartMode;
 
-use crate::harness::{Client, Topic, create_request, eventually, fresh_name};
+use crate::harness::{Client, InProcess, Topic, create_request, eventually, fresh_name};
 
 /// Nodes 1, 2 and 3, in racks `rack-1`, `rack-2` and `rack-3`.
 pub(crate) struct TestCluster {
@@ -23,18 +23,14 @@ impl TestCluster {
     pub(crate) fn start() -> Self {
         let mut cluster =
             Self { nodes: Vec::new(), addresses: Vec::new(), _directories: Vec::new() };
-        let mut seeds = Vec::new();
         for id in 1..=3 {
             let directory = tempfile::tempdir().expect("a directory");
-            let mode = if seeds.is_empty() { StartMode::Init } else { StartMode::Join };
-            let running = crate::harness::launch(mode, directory.path(), &[], |config| {
-                config.rack = Some(format!("rack-{id}"));
-                config.seeds.clone_from(&seeds);
-            });
-            if seeds.is_empty() {
-                let rpc = running.rpc_address();
-                seeds.push(HostPort { host: rpc.ip().to_string(), port: rpc.port() });
-            }
+            let seed = cluster.nodes.first().and_then(Option::as_ref);
+            let mode = if seed.is_none() { StartMode::Init } else { StartMode::Join };
+            let running = InProcess::new(mode, directory.path())
+                .rack(format!("rack-{id}"))
+                .seed(seed)
+                .start();
             cluster.addresses.push(running.kafka_address());
             cluster.nodes.push(Some(running));
             cluster._directories.push(directory);

@@ -1,6 +1,6 @@
 //! Backup and restore with a real S3 server, SeaweedFS, on loopback.
 
-use crate::common::cluster::{Cluster, Plan, block_on};
+use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::load::native;
 use crate::common::pipeline::java_in;
@@ -282,10 +282,7 @@ fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
         "offsets.topic.num.partitions=3",
         "transaction.state.log.num.partitions=3",
     ];
-    Cluster::start_plan(Plan {
-        locations: locations.collect(),
-        extra: settings.map(|it| format!("--set={it}")).into(),
-    })
+    Cluster::at(locations.collect()).flags(settings.map(|it| format!("--set={it}")).into()).start()
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn a_clock_an_hour_off_costs_nothing_and_is_said() {
         ip: "127.0.0.1".to_owned(),
         within: within.iter().map(|word| (*word).to_owned()).collect(),
     };
-    let ahead = Node::start_at(location, &["join", "--seed", &first.ready().rpc], Vec::new());
+    let ahead = Node::at(location).start(&["join", "--seed", &first.ready().rpc]);
     let begun = Instant::now();
     let terms = || metric(&first.ready().admin, "purlin_metadata_term");
     let term = terms();

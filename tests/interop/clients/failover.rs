@@ -10,7 +10,7 @@
 //! run prints them only.
 
 use crate::common::cluster::{Cluster, View};
-use crate::common::history::{longest_gap_us, percentile};
+use crate::common::load::latency::{longest_gap_us, percentile};
 use crate::common::load::{Plan, Run};
 use crate::common::setting;
 use crate::common::wait::Wait;

@@ -7,9 +7,8 @@
 use crate::common::broker::Broker;
 use crate::common::cluster::block_on;
 use crate::common::data::Chance;
-use crate::common::history::History;
 use crate::common::load::librdkafka::{quiet_admin, read_all};
-use crate::common::load::{Load, Plan, Start};
+use crate::common::load::{History, Load, Plan, Start};
 use crate::common::setting;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use std::time::{Duration, Instant};

@@ -7,8 +7,7 @@
 
 use crate::common::cluster::{Cluster, PartitionView, View};
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
-use crate::common::history::{Id, Outcome, Sent};
-use crate::common::load::{Plan, Run, value_of};
+use crate::common::load::{Id, Outcome, Plan, Run, Sent, value_of};
 use crate::common::setting;
 use crate::common::wait::Wait;
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};

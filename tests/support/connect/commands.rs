@@ -1,6 +1,6 @@
 //! `check`, `list`, `describe`, `delete`, and the metrics.
 
-use super::harness::{Scenario, Site, WAIT, file_sink, topic};
+use super::harness::{PipelineDir, Scenario, WAIT, file_sink, topic};
 use crate::http_get;
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -9,7 +9,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("check", check_changes_nothing),
 ];
 
-fn a_source_is_shown_and_deleted(site: &Site) {
+fn a_source_is_shown_and_deleted(site: &PipelineDir) {
     site.file_pipeline("shown", "", "[transform]\njq = 'select(. > 1)'");
     site.write("logs/app.log", "1\n2\n3\nhalf");
     let mut running = site.spawn("shown.toml --metrics 127.0.0.1:0 --instance one");
@@ -44,7 +44,7 @@ fn a_source_is_shown_and_deleted(site: &Site) {
     site.expect("shown", "2\n3\n2\n3\n");
 }
 
-fn a_sink_is_shown_and_deleted(site: &Site) {
+fn a_sink_is_shown_and_deleted(site: &PipelineDir) {
     site.pipeline("lagging", &format!("{}{}", topic("source", "lagging"), file_sink("out")));
     site.produce("lagging --create", "1\n");
     site.drain("lagging");
@@ -62,7 +62,7 @@ fn a_sink_is_shown_and_deleted(site: &Site) {
     assert_eq!(site.read("out"), "1\n2\n3\n1\n2\n3\n");
 }
 
-fn check_changes_nothing(site: &Site) {
+fn check_changes_nothing(site: &PipelineDir) {
     site.file_pipeline("checked", "", "[dead_letter]\ntopic = 'checked-bad'");
     site.write("logs/app.log", "1\n");
     let said = site.output("connect check checked.toml");

@@ -1,7 +1,7 @@
 //! File -> topic -> jq -> topic -> jq -> file, while the log is written and rotated, and the
 //! pipelines are killed.
 
-use super::harness::{Running, Site, WAIT, assert_same, file_sink, topic};
+use super::harness::{PipelineDir, Running, WAIT, assert_same, file_sink, topic};
 use crate::data::Chance;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const PIPELINES: [&str; 3] = ["once-in", "once-split", "once-out"];
 
 /// Kills each pipeline `kills` times. `halfway` runs once, between two kills.
-pub fn file_to_topic_to_jq_to_file(site: &Site, kills: usize, mut halfway: impl FnMut()) {
+pub fn file_to_topic_to_jq_to_file(site: &PipelineDir, kills: usize, mut halfway: impl FnMut()) {
     let seed = crate::seed::get(1);
     println!("repeat with PURLIN_TEST_SEED={seed}");
     let quick = "commit_interval = '20ms'\n";
@@ -74,7 +74,7 @@ pub fn file_to_topic_to_jq_to_file(site: &Site, kills: usize, mut halfway: impl 
 }
 
 /// Rotates in turn by renaming and by `copytruncate`. Returns the counts of lines and rotations.
-fn write_and_rotate(site: &Site, seed: u64, is_over: &AtomicBool) -> (u64, u64) {
+fn write_and_rotate(site: &PipelineDir, seed: u64, is_over: &AtomicBool) -> (u64, u64) {
     let mut chance = Chance::new(seed + 1);
     let (mut lines, mut rotations, mut rotate_at) = (0, 0, 5);
     let mut log = site.open("logs/app.log");

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub const WAIT: Wait = Wait::up_to(LIMIT).every_ms(100);
 
 /// A name for failures, and a scenario. Its pipelines and topics need names of their own.
-pub type Scenario = (&'static str, fn(&Site));
+pub type Scenario = (&'static str, fn(&PipelineDir));
 
 /// Runs scenarios against one broker, a few at a time.
 pub fn scenarios(bootstrap: &str, all: &[Scenario]) {
@@ -25,7 +25,8 @@ pub fn scenarios(bootstrap: &str, all: &[Scenario]) {
         for _ in 0..6 {
             scope.spawn(|| {
                 while let Some((name, scenario)) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if std::panic::catch_unwind(|| scenario(&Site::new(bootstrap))).is_err() {
+                    if std::panic::catch_unwind(|| scenario(&PipelineDir::new(bootstrap))).is_err()
+                    {
                         failed.lock().unwrap().push(*name);
                     }
                 }
@@ -35,13 +36,13 @@ pub fn scenarios(bootstrap: &str, all: &[Scenario]) {
     assert_eq!(*failed.lock().unwrap(), [""; 0], "these scenarios failed");
 }
 
-pub struct Site {
+pub struct PipelineDir {
     pub bootstrap: String,
     folder: tempfile::TempDir,
     runs: AtomicUsize,
 }
 
-impl Site {
+impl PipelineDir {
     pub fn new(bootstrap: &str) -> Self {
         let folder = scratch("connect-");
         fs::create_dir(folder.path().join("logs")).unwrap();

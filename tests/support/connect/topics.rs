@@ -1,6 +1,6 @@
 //! Topic sources: scaling out, gaps, and topics that change.
 
-use super::harness::{Scenario, Site, WAIT, file_sink, topic};
+use super::harness::{PipelineDir, Scenario, WAIT, file_sink, topic};
 use std::collections::BTreeMap;
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -9,7 +9,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("changes", new_partitions_and_a_recreated_topic_are_read),
 ];
 
-fn instances_share_the_partitions(site: &Site) {
+fn instances_share_the_partitions(site: &PipelineDir) {
     site.output("topic create shared -p 4");
     site.pipeline(
         "shared",
@@ -51,7 +51,7 @@ fn instances_share_the_partitions(site: &Site) {
     assert_eq!(by_key, (0..20).map(|key| (key, (key..sent).step_by(20).collect())).collect());
 }
 
-fn deleted_records_are_not_skipped_silently(site: &Site) {
+fn deleted_records_are_not_skipped_silently(site: &PipelineDir) {
     let write = |option: &str| {
         let from = format!("{}{option}\n", topic("source", "gap"));
         site.pipeline("gap-copy", &format!("{from}{}", topic("sink", "gap-out")));
@@ -76,7 +76,7 @@ fn deleted_records_are_not_skipped_silently(site: &Site) {
     site.expect_file("out", "0\n3\n");
 }
 
-fn new_partitions_and_a_recreated_topic_are_read(site: &Site) {
+fn new_partitions_and_a_recreated_topic_are_read(site: &PipelineDir) {
     site.pipeline("changing", &format!("{}{}", topic("source", "changing"), file_sink("out")));
     let mut running = site.spawn("changing.toml");
     running.wait_for("topic 'changing' does not exist; retrying");

@@ -1,7 +1,8 @@
 //! librdkafka as the client of a load.
 
-use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, value_of, whole};
-use crate::history::{Id, Reading};
+use super::{
+    Client, Id, Plan, READ_STALL_LIMIT, Reading, Shared, Watch, note, send_by_plan, value_of, whole,
+};
 use crate::wait::Wait;
 use rdkafka::admin::AdminClient;
 use rdkafka::client::{ClientContext, DefaultClientContext};

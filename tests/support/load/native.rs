@@ -1,8 +1,7 @@
 //! Purlin's own client as the client of a load: idempotent, with `acks=all`, unless the plan says otherwise.
 
-use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, value_of};
+use super::{Client, Plan, READ_STALL_LIMIT, Reading, Shared, Watch, note, send_by_plan, value_of};
 use crate::cluster::block_on;
-use crate::history::Reading;
 use purlin_base::types::Offset;
 use purlin_client_core::consumer::Batch;
 use purlin_client_core::producer::Acks;

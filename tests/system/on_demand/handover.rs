@@ -2,7 +2,7 @@
 //! nothing. Three nodes with default settings take 3,000 records a second on six partitions.
 
 use crate::common::cluster::Cluster;
-use crate::common::history::{longest_gap_us, percentile};
+use crate::common::load::latency::{longest_gap_us, percentile};
 use crate::common::load::{Load, Plan, Start};
 use crate::common::setting;
 use crate::common::wait::LIMIT;

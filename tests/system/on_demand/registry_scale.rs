@@ -1,12 +1,12 @@
 //! A schema registry near its limit of 512 MiB. `tests/tier scale` runs it.
 
 use crate::common::rest::Rest;
-use crate::common::script::Site;
+use crate::common::script::RegistryNode;
 use serde_json::json;
 
 #[test]
 fn health_reports_a_registry_that_is_nearly_full() {
-    let site = Site::start(&[]);
+    let site = RegistryNode::start(&[]);
     let (rest, doc) = (Rest(site.address.clone()), "x".repeat(1_000_000));
     let register = |number: u32| {
         let schema = format!(r#"{{"type":"record","name":"r{number}","doc":"{doc}","fields":[]}}"#);

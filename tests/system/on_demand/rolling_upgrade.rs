@@ -4,10 +4,9 @@
 use crate::common::cluster::{Cluster, block_on, metric};
 use crate::common::commands::well_text;
 use crate::common::load::{Plan, Run, id_in, native};
-use crate::common::node::command_in;
 use crate::common::upgrade::{assert_refused_beside, fill_keyrings, start_nodes, unpack};
 use crate::common::wait::Wait;
-use crate::common::{Node, NodeLocation, binary, command_of, scratch, shell};
+use crate::common::{Node, binary, command_of, scratch, shell};
 use futures::future::join_all;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::types::version::MetadataVersion;
@@ -176,13 +175,17 @@ fn assert_node_3_is_refused(cluster: &mut Cluster) {
     let folder = scratch("joiner-");
     let new = folder.path().join("data");
     let seed = cluster.node(1).ready().rpc.clone();
-    assert_refused_beside(&named, &mut command_in(&new, &["join", "--seed", &seed]), &new);
+    assert_refused_beside(
+        &named,
+        &mut Node::in_dir(&new).command(&["join", "--seed", &seed]),
+        &new,
+    );
 }
 
 #[test]
 fn previous_loses_nothing_forward_back_forward_and_finalised() {
     let released = released();
-    let cluster = Cluster::start_binary(3, &released);
+    let cluster = Cluster::builder(3).binary(&released).start();
     cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2"), ("segment.ms", "5000")]);
     let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
     cluster.create_topic(TRANSACTED, 3, 3, &[]);
@@ -267,16 +270,16 @@ fn previous_admits_a_secure_node_only_once_it_has_finalised_an_old_fixture() {
     let join = ["join", "--seed", &seed.rpc, "--token", token.trim()];
     let new = folder.join("new");
     let named = format!("node {} at {} runs release 0.1.4", seed.node, seed.rpc);
-    assert_refused_beside(&named, &mut command_in(&new, &join), &new);
+    assert_refused_beside(&named, &mut Node::in_dir(&new).command(&join), &new);
 
     // A node that was admitted, and has not finished joining, would prevent this.
     as_admin("cluster upgrade finalize");
-    drop(Node::start_at(NodeLocation::loopback(&new), &join, Vec::new()));
+    drop(Node::in_dir(&new).start(&join));
 }
 
 #[test]
 fn older_does_not_roll_but_migrates_once_it_is_stopped() {
-    let mut cluster = Cluster::start_binary(3, &released());
+    let mut cluster = Cluster::builder(3).binary(&released()).start();
     cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2")]);
     let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
     run.load.wait_for_more(300, LIMIT);

@@ -6,10 +6,10 @@
 //! lost; `PURLIN_POWER_ROUNDS` and `PURLIN_RATE` change it. The machine should have nothing else to do: a JVM
 //! that starts late is no finding.
 
-use crate::common::node::{self, spawn};
+use crate::common::node::spawn;
 use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
-use crate::common::{NodeLocation, binary, scratch, setting, tools};
+use crate::common::{Node as PurlinNode, scratch, setting, tools};
 use purlin_base::env::shutdown;
 use purlin_client_core::{Address, Security};
 use purlin_torture::disk::{Cut, FileSystem, PowerDisk};
@@ -185,9 +185,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
                 let own = [port, controllers[id - 1], admins[id - 1]]
                     .map(|port| format!("127.0.0.1:{port}"));
                 let own = own.each_ref().map(String::as_str);
-                let command = |how: &[&str]| {
-                    node::command(&binary(), &NodeLocation::loopback(&data), own, how)
-                };
+                let command = |how: &[&str]| PurlinNode::in_dir(&data).command_at(own, how);
                 let seed = format!("127.0.0.1:{}", controllers[0]);
                 let how = if id == 1 { vec!["init"] } else { vec!["join", "--seed", &seed] };
                 let process = Some(spawn(&mut command(&how), &log));

@@ -40,11 +40,9 @@ fn ballast(node: &Node) -> String {
 }
 
 fn alone(folder: &Path, mount: &str, setting: &str) -> (Node, Client) {
-    let node = Node::start_at(
-        mounted(folder, mount),
-        &["init"],
-        vec!["--set".to_owned(), setting.to_owned()],
-    );
+    let node = Node::at(mounted(folder, mount))
+        .flags(vec!["--set".to_owned(), setting.to_owned()])
+        .start(&["init"]);
     let client = connect(node.bootstrap());
     (node, client)
 }
@@ -139,11 +137,11 @@ fn soak_a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     let tight = mounted(folder.path(), mount);
     let extra: Vec<String> = ["--set", "replica.lag.time.max.ms=2000"].map(str::to_owned).to_vec();
     let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
-    let first = Node::start_at(location("1"), &["init"], extra.clone());
+    let first = Node::at(location("1")).flags(extra.clone()).start(&["init"]);
     let seed = first.ready().rpc.clone();
-    let second = Node::start_at(location("2"), &["join", "--seed", &seed], extra.clone());
+    let second = Node::at(location("2")).flags(extra.clone()).start(&["join", "--seed", &seed]);
 
-    let third = Node::start_at(tight, &["join", "--seed", &seed], extra);
+    let third = Node::at(tight).flags(extra).start(&["join", "--seed", &seed]);
     let cluster = Cluster::of(vec![first, second, third]);
     cluster.create_topic("orders", 1, 3, &[]);
     // Led elsewhere, whatever the placement was.
@@ -185,7 +183,7 @@ fn a_follower_whose_disk_fills_sends_its_consumers_to_the_leader() {
     let seed = first.nodes()[0].ready().rpc.clone();
     let location = mounted(folder.path(), "mount -t tmpfs -o size=256m none \"$0\"");
     let rack = vec!["--rack".to_owned(), "b".to_owned()];
-    let mut cluster = first.with(Node::start_at(location, &["join", "--seed", &seed], rack));
+    let mut cluster = first.with(Node::at(location).flags(rack).start(&["join", "--seed", &seed]));
     cluster.fill("t", &[1, 2]);
     let leader = &cluster.nodes()[0];
     let follower = &cluster.nodes()[1];

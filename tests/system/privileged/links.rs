@@ -1,7 +1,7 @@
 //! Broken links under a client with its default timeouts, in network namespaces.
 
-use crate::common::cluster::{Cluster, Plan};
-use crate::common::load::{Plan as LoadPlan, Run};
+use crate::common::cluster::Cluster;
+use crate::common::load::{Plan, Run};
 use crate::common::network::{Network, in_own_network};
 use crate::common::scratch;
 use crate::common::wait::Wait;
@@ -20,13 +20,13 @@ const RESUMES_WITHIN: Duration = Duration::from_secs(25);
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Node ids are the numbers of their namespaces.
-struct Site {
+struct NamespacedCluster {
     network: Network,
     cluster: Cluster,
     run: Run,
 }
 
-fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
+fn with_cluster(nodes: usize, body: impl FnOnce(&NamespacedCluster)) {
     let _alone = ONE_AT_A_TIME.lock();
     in_own_network(|| {
         let folder = scratch("links-");
@@ -34,18 +34,18 @@ fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
         let location =
             |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
         let locations = (1..=nodes).map(location).collect();
-        let cluster = Cluster::start_plan(Plan { locations, extra: Vec::new() });
+        let cluster = Cluster::at(locations).start();
         assert_eq!(cluster.ids(), (1..=nodes as i32).collect::<Vec<_>>());
         cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
         #[cfg(feature = "librdkafka")]
-        let load = LoadPlan::new(TOPIC, PARTITIONS).lingering(200);
+        let load = Plan::new(TOPIC, PARTITIONS).lingering(200);
         #[cfg(not(feature = "librdkafka"))]
-        let load = LoadPlan::native(TOPIC, PARTITIONS);
-        let run = Run::start(&cluster.clients(), LoadPlan { rate: 200, ..load });
+        let load = Plan::native(TOPIC, PARTITIONS);
+        let run = Run::start(&cluster.clients(), Plan { rate: 200, ..load });
         run.load.wait_for_more(100, TIMEOUT);
-        let site = Site { network, cluster, run };
+        let site = NamespacedCluster { network, cluster, run };
         body(&site);
-        let Site { network, mut cluster, run } = site;
+        let NamespacedCluster { network, mut cluster, run } = site;
         network.heal();
         let errors = run.load.errors();
         run.finish(false).assert_faultless("links");
@@ -54,7 +54,7 @@ fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
     });
 }
 
-impl Site {
+impl NamespacedCluster {
     fn controller(&self) -> usize {
         self.cluster.controller().expect("a controller") as usize
     }
@@ -99,7 +99,7 @@ impl Site {
 
 #[test]
 fn writes_go_around_a_broken_link_and_health_names_it() {
-    with_site(3, |site| {
+    with_cluster(3, |site| {
         let controller = site.controller();
         let (one, other) = (controller % 3 + 1, (controller + 1) % 3 + 1);
         site.survive("between two nodes", |network| network.cut(one, other));
@@ -120,7 +120,7 @@ fn writes_go_around_a_broken_link_and_health_names_it() {
 
 #[test]
 fn a_leader_without_its_followers_hands_over_and_stays_away() {
-    with_site(4, |site| {
+    with_cluster(4, |site| {
         let controller = site.controller() as i32;
         let view = site.cluster.view().unwrap();
         let (name, partition) =
@@ -141,14 +141,14 @@ fn a_leader_without_its_followers_hands_over_and_stays_away() {
     });
 }
 
-fn isolate(site: &Site, node: usize) {
+fn isolate(site: &NamespacedCluster, node: usize) {
     site.survive(&format!("node {node} isolated"), |network| {
         (1..=3).filter(|other| *other != node).for_each(|other| network.cut(node, other));
     });
     site.heal();
 }
 
-fn close_port(site: &Site, node: usize, new_topic: &str) {
+fn close_port(site: &NamespacedCluster, node: usize, new_topic: &str) {
     site.cluster.create_topic(new_topic, 3, 3, &[("min.insync.replicas", "1")]);
     site.survive(&format!("port of node {node} closed"), |_| {
         site.firewall(node, "!= 10.77.0.254", "drop");
@@ -164,7 +164,7 @@ fn close_port(site: &Site, node: usize, new_topic: &str) {
 
 #[test]
 fn clients_leave_a_node_that_is_isolated_or_accepts_no_peers() {
-    with_site(3, |site| {
+    with_cluster(3, |site| {
         let other = || site.controller() % 3 + 1;
         isolate(site, other());
         close_port(site, site.controller(), "first");

@@ -8,8 +8,8 @@
 //! `PURLIN_SPLIT_MS` is how long each split lasts, `PURLIN_SPLIT_ROUNDS` how often they are gone
 //! through.
 
-use crate::common::cluster::{Cluster, Plan, View};
-use crate::common::load::{Plan as LoadPlan, Run, write_everywhere};
+use crate::common::cluster::{Cluster, View};
+use crate::common::load::{Plan, Run, write_everywhere};
 use crate::common::network::{Network, in_own_network};
 use crate::common::wait::Wait;
 use crate::common::{Node, http_get, scratch, setting, try_http_get};
@@ -107,14 +107,10 @@ fn splits() {
     let network = Network::new(NODES);
     let location =
         |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
-    let plan = Plan {
-        locations: (1..=NODES).map(location).collect(),
-        extra: ["--set", "purlin.metadata.voters=5"].map(str::to_owned).to_vec(),
-    };
-    let mut cluster = Cluster::start_plan(plan);
+    let flags = ["--set", "purlin.metadata.voters=5"];
+    let mut cluster = Cluster::at((1..=NODES).map(location).collect()).args(&flags).start();
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
-    let load =
-        LoadPlan { rate: 200, ..LoadPlan::new(TOPIC, PARTITIONS).impatient().lingering(200) };
+    let load = Plan { rate: 200, ..Plan::new(TOPIC, PARTITIONS).impatient().lingering(200) };
     let run = Run::start(&cluster.clients(), load);
     let writers = write_everywhere(cluster.clients(), TOPIC, PARTITIONS, run.start, 100);
     run.load.wait_for_more(100, TIMEOUT);
@@ -143,7 +139,7 @@ fn splits() {
     let errors = run.load.errors();
     let direct = writers.stop();
     let mut history = run.finish(false);
-    history.careless.extend(direct.iter().map(|sent| sent.id.producer));
+    history.unordered.extend(direct.iter().map(|sent| sent.id.producer));
     history.sent.extend(direct);
     history.assert_faultless("splits");
     assert!(errors.is_empty(), "librdkafka gave up on records: {errors:?}");
@@ -157,7 +153,7 @@ fn packets_are_dropped_as_told() {
         let folder = scratch("network-");
         let network = Network::new(2);
         let data = folder.path().join("data");
-        let node = Node::start_at(network.location(1, &data), &["init"], Vec::new());
+        let node = Node::at(network.location(1, &data)).start(&["init"]);
         let admin = node.ready().admin.clone();
         assert_eq!(http_get(&admin, "/livez").0, 200, "the test reaches the node");
         // From the other namespace, by the binary itself.

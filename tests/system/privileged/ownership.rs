@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at, well, well_text};
-use crate::common::{Node, NodeLocation, purlin, scratch};
+use crate::common::{Node, purlin, scratch};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::process::Command;
 
@@ -36,7 +36,7 @@ fn mounts_of_another_user_keep_their_mode_and_hide_their_records() {
     let [data, backup] = ["data", "backup"].map(|name| folder.path().join(name));
     well(Command::new("install").args(["-d", "-o", "4711", "-m", "777"]).args([&data, &backup]));
     well(Command::new("chmod").arg("755").arg(folder.path()));
-    let mut node = Node::start_at(NodeLocation::loopback(&data), &["init"], Vec::new());
+    let mut node = Node::in_dir(&data).start(&["init"]);
     well(&mut purlin_at(node.bootstrap(), &["topic", "create", "confidential"]));
     // An earlier release has left everything to the umask.
     node.terminate();

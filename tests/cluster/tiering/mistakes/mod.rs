@@ -7,7 +7,7 @@ mod checker;
 
 use super::deletions::delete_within;
 use super::s3::Action;
-use super::site::{EARLIEST, Site, TIERED_TOPIC, is_put};
+use super::site::{EARLIEST, TIERED_TOPIC, TieredCluster, is_put};
 use super::undo::{SNAPSHOTS_UNSET, TIER_OFF};
 use crate::audit::{self, Transactional};
 use crate::common::now_ms;
@@ -44,7 +44,7 @@ impl Kind {
 
 /// One seed's cluster, and all that was done to its topic `t`.
 struct Run {
-    site: Site,
+    site: TieredCluster,
     random: Seeded,
     kind: Kind,
     /// Only in half of the runs, since little can be restored afterwards.
@@ -67,7 +67,7 @@ impl Run {
             (Seeded::new(seed), [Kind::Tiered, Kind::SavedLog, Kind::Table][(seed % 3) as usize]);
         let interval_ms = [200, 1_500, 300_000][random.below(3) as usize];
         println!("PURLIN_TEST_SEED={seed}: {kind:?}, with uploads every {interval_ms} ms");
-        let site = Site::start(
+        let site = TieredCluster::start(
             1,
             &format!(
                 "purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms={interval_ms} \

@@ -7,7 +7,7 @@ use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, letters, sources};
 use super::support::*;
-use super::tiered::{Site, TIERED, wait_until_remote};
+use super::tiered::{TIERED, TieredNode, wait_until_remote};
 use crate::common::msg;
 use crate::harness::{Client, Topic, eventually, now};
 
@@ -89,7 +89,7 @@ fn wait_until_first_is_gone(client: &mut Client, topic: &Topic) {
 #[test]
 #[ignore = "tests/tier long"]
 fn an_unconfirmed_letter_is_not_repeated_whatever_happens_to_its_topic() {
-    let site = Site::start();
+    let site = TieredNode::start();
     let case = |configs: &[(&str, &str)]| Case::new(site.client(), site.admin(), configs);
     let mut expiring = [
         case(&[("retention.bytes", "1")]),

@@ -22,12 +22,12 @@ const SMALL: [(&str, &str); 3] = [TIERED[0], TIERED[1], ("segment.bytes", "1024"
 const HOUR_MS: i64 = 3_600_000;
 
 /// A node whose bucket is a directory.
-pub(super) struct Site {
+pub(super) struct TieredNode {
     node: RunningNode,
     dir: tempfile::TempDir,
 }
 
-impl Site {
+impl TieredNode {
     pub(super) fn start() -> Self {
         Self::start_in(tempfile::tempdir().expect("a directory"))
     }
@@ -118,7 +118,7 @@ fn data_objects(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// A member whose session has `cold`'s topic first, and a new local one. Also returns that one.
-fn beside_a_hot_topic(site: &Site, cold: &Queue) -> (Member, Queue) {
+fn beside_a_hot_topic(site: &TieredNode, cold: &Queue) -> (Member, Queue) {
     let topic = site.client().create("hot", 1, &[]);
     let mut hot = Queue { client: site.client(), group: cold.group.clone(), topic };
     hot.seek(0);
@@ -146,7 +146,7 @@ fn expect_hot_record(member: &mut Member, hot: &mut Queue) {
 
 #[test]
 fn a_remote_backlog_is_measured_and_delivered_in_key_order() {
-    let site = Site::start();
+    let site = TieredNode::start();
     let topic = site.backlog(&["a", "b", "a", "c", "a"]);
     let mut queue = Queue::on(site.client(), topic, &[("purlin.share.ordering", "key")]);
     queue.expect_progress(0, 5);
@@ -172,7 +172,7 @@ fn a_remote_backlog_is_measured_and_delivered_in_key_order() {
 
 #[test]
 fn aborted_records_in_the_bucket_are_not_delivered() {
-    let site = Site::start();
+    let site = TieredNode::start();
     let (mut producer, topic) = Session::on(site.node.kafka_address(), 600_000);
     configure(&mut site.client(), 2, &topic.name, &SMALL);
     for commit in [false, true, false] {
@@ -189,7 +189,7 @@ fn aborted_records_in_the_bucket_are_not_delivered() {
 
 #[test]
 fn a_remote_record_is_copied_to_its_letter_and_redriven() {
-    let mut site = Site::start();
+    let mut site = TieredNode::start();
     let [copying, bare] = ["true", "false"].map(|copies| {
         let (topic, dead) = (site.backlog(&["a", "b"]), site.client().create("dlq.jobs", 1, &[]));
         let configs = [(TOPIC_NAME, dead.name.as_str()), (COPY.0, copies)];
@@ -218,7 +218,7 @@ fn a_remote_record_is_copied_to_its_letter_and_redriven() {
 
 #[test]
 fn an_unreadable_bucket_costs_no_record_and_no_delivery() {
-    let site = Site::start();
+    let site = TieredNode::start();
     let topic = site.backlog(&["a", "b", "c"]);
     let objects = data_objects(&site.dir.path().join("bucket"));
     let aside = |path: &Path| site.dir.path().join(path.file_name().expect("a name"));
@@ -249,7 +249,7 @@ fn an_unreadable_bucket_costs_no_record_and_no_delivery() {
 /// Whether it is for records, or for the offset at which a new group starts.
 #[test]
 fn a_slow_download_delays_no_other_partition() {
-    let site = Site::start();
+    let site = TieredNode::start();
     let topic = site.backlog(&["a", "b", "c"]);
     let quota = [("remote.log.manager.fetch.max.bytes.per.second", "1")];
     configure(&mut site.client(), 4, "", &quota);

@@ -38,7 +38,7 @@ fn kcat_java_and_franz_go_leave_a_follower_in_maintenance() {
     let seed = first.nodes()[0].ready().rpc.clone();
     let location = NodeLocation::loopback(&folder.path().join("2"));
     let rack = vec!["--rack".to_owned(), "b".to_owned()];
-    let mut cluster = first.with(Node::start_at(location, &["join", "--seed", &seed], rack));
+    let mut cluster = first.with(Node::at(location).flags(rack).start(&["join", "--seed", &seed]));
     cluster.fill("t", &[1, 2]);
     let leader = &cluster.nodes()[0];
     let follower = &cluster.nodes()[1];

@@ -3,7 +3,7 @@
 //! No line arrives twice. Where rotation keeps the lines, all arrive, in order. Elsewhere, a round
 //! that loses lines has a warning.
 
-use super::harness::{Running, Site, WAIT, assert_same, topic};
+use super::harness::{PipelineDir, Running, WAIT, assert_same, topic};
 use super::kubelet;
 use crate::common::commands::LIMIT;
 use crate::common::shell::run_well;
@@ -26,7 +26,7 @@ enum Outage {
 
 /// One log, its rotation and its pipeline.
 struct Log {
-    site: Site,
+    site: PipelineDir,
     name: String,
     rng: Seeded,
     /// logrotate's options; `None` for the kubelet.
@@ -44,7 +44,8 @@ struct Log {
 
 impl Log {
     fn new(bootstrap: &str, seed: u64) -> Self {
-        let (site, name, mut rng) = (Site::new(bootstrap), format!("log{seed}"), Seeded::new(seed));
+        let (site, name, mut rng) =
+            (PipelineDir::new(bootstrap), format!("log{seed}"), Seeded::new(seed));
         let mut pick = |choices: &[&'static str]| choices[rng.below(choices.len() as u64) as usize];
         let mut options = vec![
             pick(&["create", "nocreate", "copytruncate", "copytruncate", "renamecopy"]),

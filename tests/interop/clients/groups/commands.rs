@@ -2,9 +2,9 @@
 //! for `__consumer_offsets`, on groups of both protocols.
 
 use super::members::{Group, GroupSetup, KINDS, Kind};
-use super::site::{Site, TIMEOUT};
+use super::site::{Brokers, TIMEOUT};
 use super::watch::committed;
-use crate::common::history::Id;
+use crate::common::load::Id;
 use crate::common::load::librdkafka::producer_config;
 use crate::common::load::value_of;
 use crate::common::{now_ms, scratch};
@@ -21,7 +21,7 @@ const TOPIC: &str = "orders";
 
 /// The groups and the tools that work on them: `shop` is a classic group, `store` a consumer group.
 struct Tools {
-    site: Site,
+    site: Brokers,
     bootstrap: String,
     shop: String,
     store: String,
@@ -29,7 +29,7 @@ struct Tools {
 
 pub fn the_tools_for_groups_work() {
     let started_ms = now_ms();
-    let site = Site::start(false);
+    let site = Brokers::start(false);
     site.create_topic(TOPIC, 3);
     let bootstrap = site.bootstrap();
     let [shop, store] = &site.names_of_one_shard(&["shop", "store"])[..] else {

@@ -3,7 +3,7 @@
 
 use super::journal::{Poll, check};
 use super::members::{Group, GroupSetup, KINDS, Kind, Program};
-use super::site::{Site, TIMEOUT};
+use super::site::{Brokers, TIMEOUT};
 use super::watch::{committed, watch};
 use crate::common::load::{Load, Plan, Start, Watch};
 use crate::common::wait::Wait;
@@ -54,7 +54,7 @@ pub fn every_client_consumes_through_coordinator_kills() {
 /// Groups that consume the same topic, the load that fills it, and who watches their offsets.
 pub struct Consumption {
     /// The brokers.
-    pub site: Site,
+    pub site: Brokers,
     /// The groups, in the order of the kinds.
     pub groups: Vec<Group>,
     load: Option<Load>,
@@ -70,7 +70,7 @@ impl Consumption {
             // What can't be had is told before anything runs.
             kind.program.command().unwrap_or_else(|error| panic!("{}: {error}", kind.name));
         }
-        let site = Site::start(short_session);
+        let site = Brokers::start(short_session);
         site.create_topic(TOPIC, PARTITIONS);
         let folder = scratch("groups-");
         let bootstrap = site.bootstrap();

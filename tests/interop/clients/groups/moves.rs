@@ -3,7 +3,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
-use crate::common::site::{Site, TIMEOUT};
+use crate::common::site::{Brokers, TIMEOUT};
 use crate::common::wait::Wait;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::message::Message as _;
@@ -55,8 +55,8 @@ pub fn librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets() {
     drop(load.stop());
     let [plain, growing] = ["plain", "growing"].map(|group| consumer(&cluster.bootstrap(), group));
 
-    let (site, groups) = (Site::Purlin(cluster), ["plain".to_owned()]);
-    let Site::Purlin(cluster) = &site else { unreachable!() };
+    let (site, groups) = (Brokers::Purlin(cluster), ["plain".to_owned()]);
+    let Brokers::Purlin(cluster) = &site else { unreachable!() };
     let former = site.coordinator(&groups);
     let next = 3 - former;
     cluster.output(&format!("partition reassign __consumer_offsets:0 --to {next},{former}"));

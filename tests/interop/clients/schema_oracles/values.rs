@@ -2,7 +2,7 @@
 
 use super::samples::{self, Sample, VALUES};
 use crate::common::data::Chance;
-use crate::common::script::{ACTIONS, Site};
+use crate::common::script::{ACTIONS, RegistryNode};
 use crate::common::{setting, tools};
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn tools_agree(
     let mut chance = Chance::new(seed);
     let samples: Vec<_> =
         (0..setting("PURLIN_ORACLE_CASES", 3)).map(|_| generate(&mut chance, 0)).collect();
-    let (payloads, site) = (oracle(&samples), Site::start(&ACTIONS));
+    let (payloads, site) = (oracle(&samples), RegistryNode::start(&ACTIONS));
     assert_eq!(payloads.len(), samples.len() * VALUES);
     for (id, (sample, payloads)) in (1..).zip(samples.iter().zip(payloads.chunks(VALUES))) {
         println!("PURLIN_TEST_SEED={seed}: {}", sample.schema);

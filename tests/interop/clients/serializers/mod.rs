@@ -75,7 +75,9 @@ fn scenario_01_serializers_round_trip_with_prefix_and_header_through_kills() {
         let seed = nodes.first().map(|first| first.ready().rpc.clone());
         let how = seed.as_deref().map_or(vec!["init"], |seed| vec!["join", "--seed", seed]);
         let location = NodeLocation::loopback(&folder.path().join(number.to_string()));
-        nodes.push(Node::start_at(location, &how, vec![format!("--schema-registry={address}")]));
+        nodes.push(
+            Node::at(location).flags(vec![format!("--schema-registry={address}")]).start(&how),
+        );
     }
     let mut cluster = Cluster::of(nodes);
     cluster.wait_for_voters();

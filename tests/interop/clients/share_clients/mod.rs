@@ -7,7 +7,7 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::load::native;
 use crate::common::scratch;
-use crate::common::site::{Site, TIMEOUT};
+use crate::common::site::{Brokers, TIMEOUT};
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
 use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};
@@ -47,12 +47,12 @@ fn kind(id: u32) -> &'static str {
 
 struct Run {
     groups: Vec<Group>,
-    site: Site,
+    site: Brokers,
     /// The jobs so far.
     ids: Vec<u32>,
 }
 
-fn purlin(site: &Site, line: &str) -> String {
+fn purlin(site: &Brokers, line: &str) -> String {
     well_text(&mut purlin_at(&site.bootstrap(), &line.split(' ').collect::<Vec<_>>()))
 }
 
@@ -134,7 +134,7 @@ fn java_franz_go_and_librdkafka_work_off_a_queue_through_kills() {
     // Installs them before any clock runs.
     drop(CLIENTS.map(workers::command));
     let flags: Vec<&str> = SETTINGS.iter().flat_map(|setting| ["--set", setting]).collect();
-    let (site, folder) = (Site::Purlin(Cluster::start_with(3, &flags)), scratch("workers-"));
+    let (site, folder) = (Brokers::Purlin(Cluster::start_with(3, &flags)), scratch("workers-"));
     site.create_topic(TOPIC, 3);
     purlin(
         &site,

@@ -1,7 +1,7 @@
 //! `kafka-transactions`, on transactions that librdkafka holds open.
 
 use super::harness::{Reader, has_open_transaction};
-use super::site::{Site, TIMEOUT};
+use super::site::{Brokers, TIMEOUT};
 use crate::common::load::librdkafka::producer_config;
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
@@ -16,12 +16,12 @@ const TOPIC: &str = "orders";
 /// Cells by column name.
 type Row = BTreeMap<String, String>;
 
-fn run(site: &Site, line: &str) -> String {
+fn run(site: &Brokers, line: &str) -> String {
     let line = format!("--bootstrap-server {} {line}", site.bootstrap());
     tool_well(TOOL, &line.split(' ').collect::<Vec<_>>())
 }
 
-fn table(site: &Site, line: &str) -> Vec<Row> {
+fn table(site: &Brokers, line: &str) -> Vec<Row> {
     let text = run(site, line);
     let cells = |line: &str| line.split('\t').map(|cell| cell.trim().to_owned()).collect();
     let mut lines = text.lines().filter(|line| line.contains('\t')).map(cells);
@@ -30,7 +30,7 @@ fn table(site: &Site, line: &str) -> Vec<Row> {
 }
 
 /// Begins a transaction with one record, whose value is the transactional id.
-fn begin(site: &Site, id: &str) -> ThreadedProducer<DefaultProducerContext> {
+fn begin(site: &Brokers, id: &str) -> ThreadedProducer<DefaultProducerContext> {
     let mut config = producer_config(&site.bootstrap());
     config.set("transactional.id", id).set("transaction.timeout.ms", "600000");
     let producer: ThreadedProducer<_> = config.create().expect("a producer");
@@ -43,7 +43,7 @@ fn begin(site: &Site, id: &str) -> ThreadedProducer<DefaultProducerContext> {
 
 /// Runs every subcommand on three nodes.
 pub fn lists_describes_and_aborts() {
-    let site = Site::start(false);
+    let site = Brokers::start(false);
     site.create_topic(TOPIC, 1);
     let bootstrap = site.bootstrap();
     let describe = |id: &str| table(&site, &format!("describe --transactional-id {id}")).remove(0);

@@ -5,7 +5,7 @@
 //! fifth transaction after writing, and exits on a fatal error, which fails the test.
 
 use super::harness::{INPUT, OUTPUT, Pipeline, Table, key, line};
-use super::site::Site;
+use super::site::Brokers;
 use crate::common::tools;
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
@@ -48,7 +48,7 @@ fn copies(lines: usize) -> Table {
     table
 }
 
-fn transaction_coordinator(site: &Site, id: &str) -> i32 {
+fn transaction_coordinator(site: &Brokers, id: &str) -> i32 {
     let request = FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec![Str::from(id)],
@@ -60,7 +60,7 @@ fn transaction_coordinator(site: &Site, id: &str) -> i32 {
     })
 }
 
-fn output_leader(site: &Site) -> i32 {
+fn output_leader(site: &Brokers) -> i32 {
     site.request_until("a leader of the output", &MetadataRequest::default(), 12, |response| {
         let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(OUTPUT))?;
         Some(topic.partitions.first()?.leader_id.0).filter(|id| *id >= 0)
@@ -79,7 +79,7 @@ impl Role {
     const ALL: [Self; 3] =
         [Self::TransactionCoordinator, Self::GroupCoordinator, Self::OutputLeader];
 
-    fn node(self, site: &Site) -> i32 {
+    fn node(self, site: &Brokers) -> i32 {
         match self {
             Self::TransactionCoordinator => transaction_coordinator(site, IDS[1]),
             Self::GroupCoordinator => site.coordinator(&[GROUP.to_owned()]),

@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::load::librdkafka::producer_config;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, NodeLocation, binary, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use purlin_base::protocol::ApiKey;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::io::{self, Read as _, Write as _};
@@ -111,7 +111,7 @@ impl Scene {
         let address = relay.start(kafka);
         let flags = vec![format!("--advertise={address}")];
         let cluster =
-            Cluster::of(vec![Node::start_on(&binary(), ports, location, &["init"], flags)]);
+            Cluster::of(vec![Node::at(location).ports(ports).flags(flags).start(&["init"])]);
         cluster.output("topic create t -p 1");
         let mut config = producer_config(&address);
         config.set("transactional.id", "id").set("transaction.timeout.ms", "120000");

@@ -1,6 +1,6 @@
 //! Nodes on disks that forget.
 
-use crate::common::cluster::{Cluster, Plan};
+use crate::common::cluster::Cluster;
 use crate::common::{Node, NodeLocation, scratch, setting};
 use purlin_torture::disk::{Cut, Losses, PowerDisk};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -52,7 +52,7 @@ impl Bench {
         let direct =
             (setting("PURLIN_POWER_DIRECT", 0) > 0).then_some("--set=purlin.direct.writes=all");
         let extra = extra.iter().chain(&direct).map(|word| (*word).to_owned()).collect();
-        let cluster = Cluster::start_plan(Plan { locations, extra });
+        let cluster = Cluster::at(locations).flags(extra).start();
         Self { cluster, disks, _folder: folder, _turn: turn }
     }
 

@@ -2,9 +2,8 @@
 
 use super::bench::{Bench, TIMEOUT};
 use crate::common::data::Chance;
-use crate::common::history::History;
 use crate::common::load::librdkafka::read_all;
-use crate::common::load::{Load, Plan, Run, Start};
+use crate::common::load::{History, Load, Plan, Run, Start};
 use crate::common::setting;
 use purlin_torture::disk::{Cut, PowerDisk};
 use std::time::Instant;

@@ -2,9 +2,8 @@
 
 use super::bench::{Bench, TIMEOUT};
 use crate::common::cluster::metric;
-use crate::common::history::History;
 use crate::common::load::native::read_all;
-use crate::common::load::{Load, Plan, Start};
+use crate::common::load::{History, Load, Plan, Start};
 use crate::common::wait::Wait;
 use purlin_torture::disk::{Cut, Fault, On};
 

@@ -9,7 +9,7 @@ use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
 use crate::common::shell::run_well;
 use crate::common::wait::eventually;
-use crate::common::{Node, NodeLocation, purlin, scratch, tools};
+use crate::common::{Node, purlin, scratch, tools};
 use std::process::Command;
 
 const ACLS: &str = "org.apache.kafka.tools.AclCommand";
@@ -19,7 +19,7 @@ const SOURCES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/clients/conformance/secure");
 const PASSWORD: &str = "correct-horse";
 
-struct Site {
+struct SecureCluster {
     nodes: Vec<Node>,
     /// The first node's listener with sessions of 4 s, and the one for client certificates.
     short: String,
@@ -34,7 +34,7 @@ struct Site {
     _ports: Vec<Ports>,
 }
 
-impl Site {
+impl SecureCluster {
     fn start() -> Self {
         let folder = scratch("secure-clients-");
         let path = |name: &str| folder.path().join(name);
@@ -56,7 +56,7 @@ impl Site {
                 "offsets.topic.num.partitions=3".to_owned(),
             ];
             let extra = settings.into_iter().flat_map(|one| ["--set".to_owned(), one]).collect();
-            Node::start_at(NodeLocation::loopback(&path(&format!("d{index}"))), how, extra)
+            Node::in_dir(&path(&format!("d{index}"))).flags(extra).start(how)
         };
         let mut nodes = vec![start(0, &["init", "--secure"])];
         let admin = path("d0/admin.properties").display().to_string();
@@ -137,7 +137,7 @@ fn prints_the_numbers(command: &mut Command) {
     assert_eq!(lines.concat(), "0123456789", "{command:?}");
 }
 
-fn kafkas_tools_create_a_user_with_acls_and_a_quota(site: &Site) {
+fn kafkas_tools_create_a_user_with_acls_and_a_quota(site: &SecureCluster) {
     let user = "--entity-type users --entity-name app";
     for config in [
         format!("SCRAM-SHA-256=[password={PASSWORD}]"),
@@ -161,7 +161,7 @@ fn kafkas_tools_create_a_user_with_acls_and_a_quota(site: &Site) {
     });
 }
 
-fn kcat(site: &Site) {
+fn kcat(site: &SecureCluster) {
     let run = |file: &str| {
         let mut command = Command::new(had(tools::kcat()));
         command.args(["-q", "-F", file, "-b", site.bootstrap()]);
@@ -182,7 +182,7 @@ fn kcat(site: &Site) {
     });
 }
 
-fn java_clients(site: &Site) {
+fn java_clients(site: &SecureCluster) {
     let url = format!("file:{}", site.file("token", &site.token));
     let bearer = site.login("OAUTHBEARER", "") + "sasl.oauthbearer.token.endpoint.url=" + &url;
     let certificate = format!(
@@ -225,7 +225,7 @@ fn java_clients(site: &Site) {
 }
 
 /// Runs a program once per mechanism. The first run outlasts its sessions.
-fn program(site: &Site, name: &str, command: impl Fn() -> Command, mechanisms: &[&str]) {
+fn program(site: &SecureCluster, name: &str, command: impl Fn() -> Command, mechanisms: &[&str]) {
     for (index, mechanism) in mechanisms.iter().enumerate() {
         let topic = site.topic(&format!("{name}-{mechanism}"));
         let secret = if *mechanism == "OAUTHBEARER" { &site.token } else { PASSWORD };
@@ -240,7 +240,7 @@ fn program(site: &Site, name: &str, command: impl Fn() -> Command, mechanisms: &
 pub fn every_client_logs_in() {
     let (python, modules) = (had(tools::kafka_python()), had(tools::kafkajs()));
     let franz = had(tools::franz_go_program("secure", "conformance/secure/client.go"));
-    let site = &Site::start();
+    let site = &SecureCluster::start();
     kafkas_tools_create_a_user_with_acls_and_a_quota(site);
     let python = |library: &str| {
         let mut command = Command::new(&python);
