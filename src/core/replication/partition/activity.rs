@@ -8,12 +8,10 @@
 //! - Compaction, tiering and the scrub change a resting partition's files without waking it. The
 //!   next checkpoint flushes those changes.
 
-use super::serve::Key;
-use super::{Inner, Partition};
+use super::key::Key;
 use crate::replica::{self, Input, State};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_storage::Log;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -38,47 +36,6 @@ pub(super) enum Activity {
         since_ms: i64,
     },
     Resting(Arc<Active>, Key),
-}
-
-impl Inner {
-    fn is_settled(&self) -> bool {
-        self.condition.is_usable()
-            && !self.condition.must_refetch()
-            && self.replica.is_settled()
-            && self.log.as_ref().is_some_and(Log::is_settled)
-    }
-}
-
-impl Partition {
-    /// Requests a flush if the partition rests and its log is not flushed. The periodic flush skips
-    /// resting partitions.
-    pub(super) fn flush_if_resting(&self) {
-        let is_due = {
-            let inner = self.lock();
-            matches!(inner.activity, Activity::Resting(..))
-                && inner.log.as_ref().is_some_and(|log| !log.is_flushed())
-        };
-        if is_due {
-            self.request_flush();
-        }
-    }
-
-    /// Takes the partition out of `active` if it may rest.
-    pub(super) fn rest(&self, active: &Arc<Active>) {
-        let mut inner = self.lock();
-        let now_ms = self.monotonic_ms();
-        match inner.activity {
-            Activity::Busy => inner.activity = Activity::Quiet { since_ms: now_ms },
-            Activity::Quiet { since_ms }
-                if now_ms - since_ms >= PARTITION_QUIET_MS && inner.is_settled() =>
-            {
-                let key = (self.topic_id, self.name.partition);
-                active.keys().remove(&key);
-                inner.activity = Activity::Resting(Arc::clone(active), key);
-            }
-            _ => {}
-        }
-    }
 }
 
 impl Activity {

@@ -8,17 +8,14 @@
 //!
 //! Reading ahead never makes a read fail, and never changes what it returns.
 
-use super::Partition;
 use bytes::Bytes;
-use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
 use purlin_storage::{Piece, ReadPlan};
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Milliseconds for which a piece that was read ahead waits for its reader.
-const READ_AHEAD_MS_MAX: u64 = 2_000;
+pub(super) const READ_AHEAD_MS_MAX: u64 = 2_000;
 
 /// Detects sequential reads of a partition's old records, and holds the piece that is next.
 #[derive(Debug, Default)]
@@ -51,39 +48,18 @@ impl Ahead {
     }
 
     /// Notes where a read began and ended. Returns whether it continued the previous read.
-    fn goes_on(&self, from: Offset, next: Offset) -> bool {
+    pub(super) fn note_read(&self, from: Offset, next: Offset) -> bool {
         self.0.lock().ended.replace(next) == Some(from)
     }
 
-    fn forget(&self, from: Offset) {
+    /// Notes that the piece at `from` is being read.
+    pub(super) fn set_expected(&self, from: Offset, piece: oneshot::Receiver<Piece>) {
+        self.0.lock().expected = Some(Expected { from, piece });
+    }
+
+    pub(super) fn forget(&self, from: Offset) {
         // The piece is bound to a name, so that it is freed after the lock is released.
         let forgotten = self.0.lock().expected.take_if(|one| one.from == from);
         drop(forgotten);
-    }
-}
-
-impl Partition {
-    /// Starts reading from `next` in the background, if `done` continued the previous read.
-    pub(super) fn read_ahead(&self, done: &ReadPlan, next: Offset, may_stream: bool) {
-        if !self.ahead.goes_on(done.from(), next) {
-            return;
-        }
-        let plan = self.lock().log.as_ref().and_then(|log| done.ahead(log, next));
-        let Some(plan) = plan.filter(|plan| !(may_stream && plan.can_stream())) else { return };
-        let (sender, piece) = oneshot::channel();
-        self.ahead.0.lock().expected = Some(Expected { from: next, piece });
-        let myself = self.myself.clone();
-        // The task needs no handle, because it ends by itself after a bounded wait.
-        drop(spawn::spawn("read ahead", async move {
-            let piece = spawn::blocking("read ahead", move || plan.execute()).await.flatten();
-            if let Some(piece) = piece
-                && sender.send(piece).is_ok()
-            {
-                tokio::time::sleep(Duration::from_millis(READ_AHEAD_MS_MAX)).await;
-                if let Some(partition) = myself.upgrade() {
-                    partition.ahead.forget(next);
-                }
-            }
-        }));
     }
 }

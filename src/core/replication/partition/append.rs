@@ -8,7 +8,7 @@
 //! - An append is not yet a commit: [`super::Group`] waits for the high watermark.
 
 use super::serve::Batch;
-use super::{Error, Inner, Partition};
+use super::{Error, Inner, Offsets, Partition};
 use crate::replica::Input;
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -76,43 +76,18 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| inner.append(batch, acks, origin))
     }
 
+    /// Gives access to the leader of `epoch`.
+    #[must_use]
+    pub fn in_epoch(&self, epoch: LeaderEpoch) -> EpochLeader<'_> {
+        EpochLeader { partition: self, epoch }
+    }
+
     /// The epoch in which this node leads, and the high watermark; nothing on a follower.
     #[must_use]
     pub fn leadership(&self) -> Option<(LeaderEpoch, Offset)> {
         let inner = self.lock();
         inner.check_leader(LeaderEpoch::NONE).ok()?;
         Some((inner.replica.leader_epoch(), inner.replica.high_watermark()))
-    }
-
-    /// Checks whether [`Self::append_as_coordinator`] would be accepted now.
-    ///
-    /// # Errors
-    /// Those that the append would return.
-    pub fn check_coordinator(&self, epoch: LeaderEpoch) -> Result<(), Error> {
-        let inner = self.lock();
-        inner.check_leader(epoch)?;
-        if !inner.replica.has_enough_replicas() {
-            return Err(Error::NotEnoughReplicas);
-        }
-        inner.log.as_ref().ok_or(Error::NotLeader)?.home().check_disk_space(Origin::Coordinator)?;
-        Ok(())
-    }
-
-    /// Appends a batch of a coordinator that loaded its state in `epoch`. [`Self::committed`] then
-    /// waits for the commit.
-    ///
-    /// # Errors
-    /// [`Error::FencedEpoch`] and [`Error::NotLeader`] when that leadership is over, and as
-    /// [`Self::append`]. Nothing was written in any of these.
-    pub fn append_as_coordinator(
-        &self,
-        batch: Bytes,
-        epoch: LeaderEpoch,
-    ) -> Result<Appended, Error> {
-        self.append_with(batch, Origin::Coordinator, |inner, batch| {
-            inner.check_leader(epoch)?;
-            inner.append(batch, Acks::All, Origin::Coordinator)
-        })
     }
 
     /// Appends the batches that the log lacks. [`Self::committed`] then waits for all of them.
@@ -124,12 +99,6 @@ impl Partition {
             let batches = RestoredBatches::check(batches)?;
             self.change(|inner| inner.restore(batches, LeaderEpoch::NONE))
         })
-    }
-
-    /// As [`Self::restore`], for a mirror that copies in `epoch`.
-    pub fn append_mirrored(&self, batches: Vec<u8>, epoch: LeaderEpoch) -> Result<Appended, Error> {
-        let batches = RestoredBatches::mirrored(batches)?;
-        self.change(|inner| inner.restore(batches, epoch))
     }
 
     /// Calls `append` under the lock. An expensive validation runs first, so that it blocks no one.
@@ -146,6 +115,63 @@ impl Partition {
             None => batch,
         };
         self.change(|inner| append(inner, batch))
+    }
+}
+
+/// A leader within one leader epoch, as coordinators, share groups and mirrors use it. They have
+/// loaded their state in that epoch, so every call fails once it is over.
+#[derive(Debug, Clone, Copy)]
+pub struct EpochLeader<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+}
+
+impl EpochLeader<'_> {
+    /// The offsets, if this node leads in this epoch. A negative epoch is not checked.
+    pub fn offsets(&self) -> Result<Offsets, Error> {
+        let inner = self.partition.lock();
+        Ok(inner.visible(inner.led_log(self.epoch)?).offsets())
+    }
+
+    /// As [`Partition::append`] with [`Acks::All`], but only in this epoch.
+    pub fn append(&self, batch: Bytes) -> Result<Appended, Error> {
+        self.partition.append_with(batch, Origin::Client, |inner, batch| {
+            inner.check_leader(self.epoch)?;
+            inner.append(batch, Acks::All, Origin::Client)
+        })
+    }
+
+    /// Checks whether [`Self::append_as_coordinator`] would be accepted now.
+    ///
+    /// # Errors
+    /// Those that the append would return.
+    pub fn check_coordinator(&self) -> Result<(), Error> {
+        let inner = self.partition.lock();
+        inner.check_leader(self.epoch)?;
+        if !inner.replica.has_enough_replicas() {
+            return Err(Error::NotEnoughReplicas);
+        }
+        inner.log.as_ref().ok_or(Error::NotLeader)?.home().check_disk_space(Origin::Coordinator)?;
+        Ok(())
+    }
+
+    /// Appends a batch of a coordinator that loaded its state in this epoch.
+    /// [`Partition::committed`] then waits for the commit.
+    ///
+    /// # Errors
+    /// [`Error::FencedEpoch`] and [`Error::NotLeader`] when that leadership is over, and as
+    /// [`Partition::append`]. Nothing was written in any of these.
+    pub fn append_as_coordinator(&self, batch: Bytes) -> Result<Appended, Error> {
+        self.partition.append_with(batch, Origin::Coordinator, |inner, batch| {
+            inner.check_leader(self.epoch)?;
+            inner.append(batch, Acks::All, Origin::Coordinator)
+        })
+    }
+
+    /// As [`Partition::restore`], for a mirror that copies in this epoch.
+    pub fn append_mirrored(&self, batches: Vec<u8>) -> Result<Appended, Error> {
+        let batches = RestoredBatches::mirrored(batches)?;
+        self.partition.change(|inner| inner.restore(batches, self.epoch))
     }
 }
 

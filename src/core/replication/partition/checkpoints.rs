@@ -1,7 +1,9 @@
 //! The recovery point of a partition: the offset below which a restart need not verify the log.
 
 use super::Partition;
-use purlin_base::types::Offset;
+use super::activity::Activity;
+use crate::replica::{self, Role};
+use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::Log;
 
 /// What the node's checkpoint files remember of a partition.
@@ -18,7 +20,15 @@ pub struct Checkpoint {
     pub compacted: Offset,
 }
 
-/// Access to a replica's recovery point.
+/// A high watermark with the leader epoch of the record before it. The epoch shows whether a log
+/// still holds the same records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Watermark {
+    pub offset: Offset,
+    pub epoch: LeaderEpoch,
+}
+
+/// Access to a replica's recovery point and stored high watermark.
 #[derive(Debug)]
 pub struct Checkpoints<'a>(&'a Partition);
 
@@ -66,7 +76,7 @@ impl Checkpoints<'_> {
             purlin_base::warn!(partition = %self.0.name, %error, "checkpoint not written; recovery takes longer");
         }
         self.record_recovery_point();
-        self.0.flush_if_resting();
+        self.flush_if_resting();
     }
 
     /// Writes the recovery point to `durable-offsets`.
@@ -74,6 +84,46 @@ impl Checkpoints<'_> {
         let update = self.0.lock().log.as_ref().and_then(|log| log.durable_update(false));
         if let Some(update) = update {
             update.write();
+        }
+    }
+
+    /// The high watermark, unless no committed record is stored.
+    pub fn watermark(&self) -> Option<Watermark> {
+        let inner = self.0.lock();
+        let log = inner.log.as_ref()?;
+        let offset = inner.replica.high_watermark();
+        let epoch = log.epochs().epoch_for(offset.plus(-1))?;
+        (offset > log.log_start_offset()).then_some(Watermark { offset, epoch })
+    }
+
+    /// Raises the high watermark of a newly opened replica, as far as its log matches `stored`.
+    pub fn restore_watermark(&self, stored: Watermark) {
+        let mut inner = self.0.lock();
+        let (Some(log), Role::Idle { epoch: LeaderEpoch::NONE }) =
+            (&inner.log, inner.replica.role())
+        else {
+            return;
+        };
+        // Logs with the same epoch at an offset are equal up to that offset.
+        let offset = stored.offset.min(log.log_end_offset());
+        let matches = log.epochs().epoch_for(offset.plus(-1)) == Some(stored.epoch);
+        if matches && offset > inner.replica.high_watermark() {
+            let settings = inner.replica.settings();
+            let view = inner.replica.log();
+            inner.replica = replica::State::new(self.0.node, settings, view, offset);
+        }
+    }
+
+    /// Requests a flush if the partition rests and its log is not flushed. The periodic flush skips
+    /// resting partitions.
+    fn flush_if_resting(&self) {
+        let is_due = {
+            let inner = self.0.lock();
+            matches!(inner.activity, Activity::Resting(..))
+                && inner.log.as_ref().is_some_and(|log| !log.is_flushed())
+        };
+        if is_due {
+            self.0.request_flush();
         }
     }
 }

@@ -54,7 +54,7 @@ impl Compaction<'_> {
         inner.log.as_ref().map(|log| log.last_stable_offset(high_watermark))
     }
 
-    /// As [`Partition::compaction_due`], on a disk with `usable_bytes` left.
+    /// As [`Self::due`], on a disk with `usable_bytes` left.
     pub fn need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(CompactionNeed::default()) };
         let look = |log: &mut Log| {
@@ -101,7 +101,7 @@ impl Compaction<'_> {
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         // No round begins while a restore point holds the log. One that has begun may finish.
-        if self.0.point.is_held() && !Mutant::PointOvertaken.is_active() {
+        if self.0.restore_point.pauses_compaction() && !Mutant::PointOvertaken.is_active() {
             return Ok(None);
         }
         let stable = held_from.map_or(stable, |from| from.min(stable));
@@ -134,25 +134,19 @@ impl Compaction<'_> {
         self.0.change(Inner::fail_if_log_did);
         error.into()
     }
-}
-
-impl Partition {
-    pub fn compaction(&self) -> Compaction<'_> {
-        Compaction(self)
-    }
 
     /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record
     /// has waited for too long. `None` where the topic is not compacted.
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
-    pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
-        Ok(self.compaction().need(u64::MAX)?.due)
+    pub fn due(&self) -> Result<Option<Dirtiness>, Error> {
+        Ok(self.need(u64::MAX)?.due)
     }
 
     /// Restores the compacted offset that a checkpoint recorded before the restart.
     pub fn restore_compacted_offset(&self, offset: Offset) {
-        if let Some(log) = self.lock().log.as_mut() {
+        if let Some(log) = self.0.lock().log.as_mut() {
             log.restore_compacted_offset(offset);
         }
     }
@@ -160,6 +154,12 @@ impl Partition {
     /// Up to where the log is compacted; `None` once it was closed or deleted.
     #[must_use]
     pub fn compacted_offset(&self) -> Option<Offset> {
-        self.lock().log.as_ref().map(Log::compacted_offset)
+        self.0.lock().log.as_ref().map(Log::compacted_offset)
+    }
+}
+
+impl Partition {
+    pub fn compaction(&self) -> Compaction<'_> {
+        Compaction(self)
     }
 }

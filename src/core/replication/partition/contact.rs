@@ -5,7 +5,6 @@
 //!
 //! Invariant: nothing here takes the lock of a partition or a fetcher, which a hung disk can hold.
 
-use super::Partition;
 use crate::limits::REPLICA_FETCH_WAIT_MS;
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
@@ -20,16 +19,16 @@ const _: () = assert!(SILENCE_MS >= 10 * REPLICA_FETCH_WAIT_MS as i64);
 /// When a fetcher last got a response. All its partitions share it, so idle ones cost nothing.
 #[derive(Debug, Default)]
 pub(super) struct Contact {
-    heard_ms: AtomicI64,
+    responded_ms: AtomicI64,
 }
 
 impl Contact {
     pub(super) fn renew(&self, now_ms: i64) {
-        self.heard_ms.store(now_ms, Ordering::Relaxed);
+        self.responded_ms.store(now_ms, Ordering::Relaxed);
     }
 
     fn is_lost(&self, now_ms: i64) -> bool {
-        now_ms - self.heard_ms.load(Ordering::Relaxed) > SILENCE_MS
+        now_ms - self.responded_ms.load(Ordering::Relaxed) > SILENCE_MS
     }
 }
 
@@ -42,17 +41,8 @@ impl Upstream {
         *self.0.lock() = Some(Arc::clone(contact));
     }
 
-    fn is_silent(&self, now_ms: i64) -> bool {
+    pub(super) fn is_silent(&self, now_ms: i64) -> bool {
         self.0.lock().as_ref().is_some_and(|contact| contact.is_lost(now_ms))
-    }
-}
-
-impl Partition {
-    /// Whether this follower has had no response from its leader for `SILENCE_MS`. The result means
-    /// nothing on a leader.
-    #[must_use]
-    pub fn has_lost_its_leader(&self) -> bool {
-        self.upstream.is_silent(self.monotonic_ms())
     }
 }
 

@@ -242,7 +242,7 @@ impl Inner {
 
     /// Stops a leader, which also takes it out of the ISR and the ELR.
     pub(super) fn resign(&mut self, corrupt_at: Offset) {
-        self.step_aside(&format!("corrupt at {corrupt_at}; another replica takes over"))
+        self.stop_for_reopening(&format!("corrupt at {corrupt_at}; another replica takes over"))
     }
 
     /// Removes the record of a lost tail, once this follower has every committed record again.
@@ -261,7 +261,7 @@ impl Inner {
         let before = log.log_end_offset();
         if let Err(error) = log.skip_missing_tail(leader.epoch()) {
             // It must not take writes at the missing offsets. Reopening tries again.
-            return self.step_aside(&error.to_string());
+            return self.stop_for_reopening(&error.to_string());
         }
         let end = log.log_end_offset();
         if end > before {

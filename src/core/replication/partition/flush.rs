@@ -29,7 +29,7 @@ impl FlushTarget for Partition {
         if let Some(job) = self.inbox.take_job() {
             return Poll::Ready(Some(job));
         }
-        let Some(mut inner) = self.try_lock_for_mail() else { return Poll::Pending };
+        let Some(mut inner) = self.try_lock_without_delivery() else { return Poll::Pending };
         self.inbox.deliver(&mut inner, None);
         let is_ending = inner.condition.is_ending();
         let started = match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
@@ -52,7 +52,7 @@ impl FlushTarget for Partition {
             Some(Posted::Reported(report)) => {
                 self.notices.flushed_as_follower(&self.name, self.topic_id, report);
             }
-            Some(Posted::Refused) => match self.try_lock_for_mail() {
+            Some(Posted::Refused) => match self.try_lock_without_delivery() {
                 Some(inner) => self.end_flush(inner, job, Ok(())),
                 None => return Some(job),
             },
@@ -69,7 +69,7 @@ impl FlushTarget for Partition {
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
         }
-        self.end_flush(self.lock_for_mail(), job, result);
+        self.end_flush(self.lock_without_delivery(), job, result);
     }
 }
 

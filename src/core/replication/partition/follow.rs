@@ -6,54 +6,15 @@
 //! - The recovery point is lowered before the log is truncated below it.
 //! - The leader epochs of appended batches never decrease, and never exceed the sender's.
 
+use super::position::{FetchPosition, FollowerStatus};
 use super::{Inner, Order, Partition};
 use crate::replica::short::{self, Extension};
-use crate::replica::{FetchReply, FlushReport, Input, LogView};
+use crate::replica::{FetchReply, Input, LogView};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_storage::{AppendError, Appended, Log, Origin, Reason};
-
-/// The state of its log that a follower sends with a fetch request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchPosition {
-    /// The node that the follower fetches from.
-    pub leader: NodeId,
-    /// The leader epoch that the follower knows.
-    pub leader_epoch: LeaderEpoch,
-    /// Its log end offset.
-    pub end: Offset,
-    /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] if there is none.
-    pub last_epoch: LeaderEpoch,
-    /// Every record below this offset is on disk.
-    pub flushed: Offset,
-    /// Its log start offset.
-    pub log_start: Offset,
-    /// The high watermark that it knows; [`Offset::NONE`] to make an idle leader respond.
-    pub high_watermark: Offset,
-}
-
-/// All that a fetcher needs to know about a follower, read at one moment.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct FollowerStatus {
-    pub(super) position: FetchPosition,
-    /// The leader has confirmed the log, and it has no corruption.
-    pub(super) is_sound: bool,
-    /// The log end offset, if it is not yet flushed and the leader waits for that.
-    pub(super) flush_target: Option<Offset>,
-}
-
-impl FollowerStatus {
-    /// Notes a finished flush. Returns the report that a confirmed and intact replica sends for it.
-    pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
-        let position = &mut self.position;
-        position.flushed = position.flushed.max(upto).min(position.end);
-        self.flush_target.take_if(|target| *target <= position.flushed);
-        let FetchPosition { leader, leader_epoch, end, flushed, .. } = *position;
-        FlushReport { leader, leader_epoch, end, flushed, agreed: true }
-    }
-}
 
 /// One partition's part of a leader's fetch response.
 #[derive(Debug, Clone)]
@@ -87,7 +48,7 @@ pub enum LeaderResponse {
 
 /// What a response did to the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Took {
+pub enum Applied {
     /// The response was ignored: it is from an older leader epoch, or from before a truncation.
     Stale,
     /// The records, if any, were appended, and the leader's high watermark and log start applied.
@@ -116,17 +77,29 @@ pub enum FollowError {
     Stopped(String),
 }
 
+/// A follower's fetch position, and its handling of the leader's responses.
+#[derive(Debug, Clone, Copy)]
+pub struct Following<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to a follower's fetch position, and its handling of the leader's responses.
+    #[must_use]
+    pub fn following(&self) -> Following<'_> {
+        Following(self)
+    }
+}
+
+impl Following<'_> {
     /// This replica's fetch position, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
-        self.lock().follower_status(self.node).map(|status| status.position)
+        self.0.lock().follower_status(self.0.node).map(|status| status.position)
     }
 
     /// The follower's status. A confirmed and intact replica reads it from the inbox, without
     /// locking.
-    pub(super) fn follower_status(&self) -> Option<FollowerStatus> {
-        self.inbox.follower_status().or_else(|| self.lock().follower_status(self.node))
+    pub(super) fn status(&self) -> Option<FollowerStatus> {
+        self.0.inbox.follower_status().or_else(|| self.0.lock().follower_status(self.0.node))
     }
 
     /// Applies the leader's response to a fetch that was sent in `leader_epoch` from the log end
@@ -139,45 +112,45 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         fetch_offset: Offset,
         reply: LeaderResponse,
-    ) -> Result<Took, FollowError> {
-        self.follow_leader(leader_epoch, fetch_offset, reply, Bytes::new())
+    ) -> Result<Applied, FollowError> {
+        self.apply_response(leader_epoch, fetch_offset, reply, Bytes::new())
     }
 
     /// As [`Self::append_from_leader`]. `seed` is the leader's snapshot of producer state, which
     /// the log adopts if it has to restart.
-    pub(super) fn follow_leader(
+    pub(super) fn apply_response(
         &self,
         leader_epoch: LeaderEpoch,
         fetch_offset: Offset,
         reply: LeaderResponse,
         seed: Bytes,
-    ) -> Result<Took, FollowError> {
-        let mut inner = self.lock_for_mail();
+    ) -> Result<Applied, FollowError> {
+        let mut inner = self.0.lock_without_delivery();
         let before = inner.replica.log().start;
         let result = match reply {
             LeaderResponse::Records { high_watermark, log_start, records }
-                if inner.is_continued(leader_epoch, fetch_offset, log_start) =>
+                if inner.continues_log(leader_epoch, fetch_offset, log_start) =>
             {
-                let flushed = self.inbox.take_flushed(&mut inner);
-                let took = inner.append_fetched(leader_epoch, &records, |inner, end| {
+                let flushed = self.0.inbox.take_flushed(&mut inner);
+                let applied = inner.append_fetched(leader_epoch, &records, |inner, end| {
                     let extension = Extension { end, flushed, high_watermark };
                     inner.note_markers();
                     inner.step_by(|state, effects| short::extend(state, extension, effects));
                 });
-                took.map(|took| inner.with_lag(took))
+                applied.map(|applied| inner.with_lag(applied))
             }
             reply => {
-                self.inbox.deliver(&mut inner, None);
+                self.0.inbox.deliver(&mut inner, None);
                 inner.take_response(leader_epoch, fetch_offset, reply, seed)
             }
         };
         let start_moved = inner.replica.log().start != before;
-        self.release(inner);
-        let took = result?;
+        self.0.release(inner);
+        let applied = result?;
         if start_moved {
-            self.notices.log_start_moved(&self.name);
+            self.0.notices.log_start_moved(&self.0.name);
         }
-        Ok(took)
+        Ok(applied)
     }
 }
 
@@ -211,14 +184,14 @@ impl Inner {
         let view = self.replica.log();
         Some(FollowerStatus {
             position,
-            is_sound: follower.is_matched() && log.is_whole(),
+            is_verified: follower.is_matched() && log.is_whole(),
             flush_target: self.replica.needs_flush().then_some(view.end),
         })
     }
 
     /// Whether the response simply continues the log, so that the fast path of `replica::short`
     /// applies.
-    fn is_continued(
+    fn continues_log(
         &mut self,
         epoch: LeaderEpoch,
         fetch_offset: Offset,
@@ -235,7 +208,7 @@ impl Inner {
         fetch_offset: Offset,
         reply: LeaderResponse,
         seed: Bytes,
-    ) -> Result<Took, FollowError> {
+    ) -> Result<Applied, FollowError> {
         let log = match (self.condition.failure(), &self.log) {
             (Some(reason), _) => return stopped(reason),
             (None, Some(log)) if !self.condition.is_ending() => log,
@@ -279,23 +252,23 @@ impl Inner {
                 }
             }
         }
-        let mut took = Took::Stale;
+        let mut applied = Applied::Stale;
         for &order in &orders {
             let done = match order {
-                Order::Append => self.obey(order, leader_epoch, &records),
-                _ => spawn::in_place(|| self.obey(order, leader_epoch, &records)),
+                Order::Append => self.execute_order(order, leader_epoch, &records),
+                _ => spawn::in_place(|| self.execute_order(order, leader_epoch, &records)),
             };
             match done? {
-                Took::Stale => {}
-                done => took = done,
+                Applied::Stale => {}
+                done => applied = done,
             }
         }
-        Ok(self.with_lag(took))
+        Ok(self.with_lag(applied))
     }
 
-    /// Completes `took` with whether this replica is behind the leader's high watermark.
-    fn with_lag(&mut self, mut took: Took) -> Took {
-        if let Took::Records { bytes, behind } = &mut took {
+    /// Completes `applied` with whether this replica is behind the leader's high watermark.
+    fn with_lag(&mut self, mut applied: Applied) -> Applied {
+        if let Applied::Records { bytes, behind } = &mut applied {
             *behind = self
                 .replica
                 .follower()
@@ -304,17 +277,17 @@ impl Inner {
                 self.forget_missing_tail();
             }
         }
-        took
+        applied
     }
 
     /// Carries out one order on the log. A truncation first quarantines the records that may have
     /// been acknowledged.
-    fn obey(
+    fn execute_order(
         &mut self,
         order: Order,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
-    ) -> Result<Took, FollowError> {
+    ) -> Result<Applied, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         let promised = self.handover.promised(&self.replica);
         // The offset from which records are quarantined, and why, if the order may remove
@@ -354,7 +327,7 @@ impl Inner {
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
                 self.start_raised(start);
                 // This order says nothing new about the records.
-                return Ok(Took::Stale);
+                return Ok(Applied::Stale);
             }
             Order::Truncate { to, .. } if to < log.compacted_offset() => {
                 // Compaction may have removed records in favour of those that are now truncated.
@@ -371,7 +344,7 @@ impl Inner {
             // fetch.
             self.promise.announce_truncation(to);
             self.deferred.recovery_point_lowered = true;
-            return Ok(Took::Truncated);
+            return Ok(Applied::Truncated);
         }
         if let Order::CopyAfresh { .. } = order {
             purlin_base::warn!(
@@ -394,7 +367,7 @@ impl Inner {
             .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
         let view = truncated.map(|()| view_of(log)).map_err(|error| self.stop_or_retry(&error))?;
         self.on_truncated(view);
-        Ok(Took::Truncated)
+        Ok(Applied::Truncated)
     }
 
     /// Tells the rules that the log was truncated to `view`.
@@ -420,13 +393,13 @@ impl Inner {
         leader_epoch: LeaderEpoch,
         records: &Bytes,
         step: impl FnOnce(&mut Self, Offset),
-    ) -> Result<Took, FollowError> {
+    ) -> Result<Applied, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         let checked = check_epochs(log, leader_epoch, records);
         if records.is_empty() || checked.is_err() {
             let end = self.replica.log().end;
             step(self, end);
-            return checked.map(|()| Took::Records { bytes: 0, behind: false });
+            return checked.map(|()| Applied::Records { bytes: 0, behind: false });
         }
         self.promise.end_truncation();
         let appended = append(log, records);
@@ -435,7 +408,7 @@ impl Inner {
         self.deferred.appended_bytes += records.len() as u64;
         step(self, end);
         match appended {
-            Ok(_) => Ok(Took::Records { bytes: records.len(), behind: false }),
+            Ok(_) => Ok(Applied::Records { bytes: records.len(), behind: false }),
             Err(AppendError::Failed(reason)) => {
                 self.fail(&reason);
                 Err(FollowError::Stopped(reason))
@@ -496,7 +469,7 @@ pub(super) fn view_of(log: &Log) -> LogView {
     }
 }
 
-fn stopped(reason: &str) -> Result<Took, FollowError> {
+fn stopped(reason: &str) -> Result<Applied, FollowError> {
     Err(FollowError::Stopped(reason.to_owned()))
 }
 

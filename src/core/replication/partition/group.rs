@@ -6,7 +6,7 @@
 //! failed.
 
 use super::waiters::{Outcome, Waiter};
-use super::{Acks, Appended, Error, Inner, Partition, TxnGuard};
+use super::{Acks, Appended, Error, Inner, Offsets, Partition, TxnGuard};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::{Incoming, KeyError, Origin};
@@ -138,6 +138,22 @@ impl Partition {
             group.join(self, &mut inner, appended);
         }
         group.commit(deadline).await.collect()
+    }
+
+    /// Waits until everything that was in the log at `offsets` is committed.
+    pub async fn all_committed(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Error> {
+        if offsets.high_watermark >= offsets.log_end {
+            return Ok(());
+        }
+        let tail = Appended {
+            base_offset: offsets.high_watermark,
+            last_offset: offsets.log_end.plus(-1),
+            append_time: None,
+            log_start_offset: offsets.log_start,
+            duplicate: false,
+            leader_epoch: offsets.leader_epoch,
+        };
+        self.committed(&tail, deadline).await
     }
 }
 

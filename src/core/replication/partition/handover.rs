@@ -1,8 +1,8 @@
-//! Planned changes of leader: carries the node's requests to [`Handover`].
+//! Planned changes of leader: carries the node's requests to [`HandoverState`].
 
 use super::{Acks, Error, Inner, Partition};
 use crate::replica::seal::Acknowledged;
-use crate::replica::{Drain, Handover, Intake, State};
+use crate::replica::{Drain, HandoverState, State, WriteAdmission};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_storage::{Log, Reason};
@@ -50,7 +50,7 @@ impl PlannedHandover<'_> {
     /// Seals the leadership until the process ends, and returns what the followers lack. The result
     /// is pending while the partition's lock is held, and `None` if this replica leads no others.
     pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
-        let stop = |handover: &mut Handover, state: &mut State, now_ms| {
+        let stop = |handover: &mut HandoverState, state: &mut State, now_ms| {
             let missing = handover.stop(state, now_ms)?;
             // The followers' lag is measured from before the stop, so it could remove them from the
             // ISR and end the wait for them early.
@@ -92,7 +92,7 @@ impl PlannedHandover<'_> {
         let mut inner = self.0.lock();
         inner.check_leader(epoch)?;
         let Inner { handover, replica, .. } = &mut *inner;
-        Ok(handover.close(replica, self.0.monotonic_ms(), span_ms))
+        Ok(handover.close(replica, self.0.clock.monotonic_ms(), span_ms))
     }
 
     /// Must be called before [`Partition::assign`]. A leader that planned stops have left in the
@@ -104,11 +104,11 @@ impl PlannedHandover<'_> {
     /// The leader epoch that is being handed over, and how long a refused write may wait for the
     /// next epoch.
     pub fn handover_pause(&self) -> Option<(LeaderEpoch, Duration)> {
-        let (epoch, left_ms) = self.0.lock().handover.pause(self.0.monotonic_ms())?;
+        let (epoch, left_ms) = self.0.lock().handover.pause(self.0.clock.monotonic_ms())?;
         Some((epoch, Duration::from_millis(left_ms)))
     }
 
-    fn poll_drain(&self, poll: impl FnOnce(&mut Handover, &State, i64) -> Drain) -> Drain {
+    fn poll_drain(&self, poll: impl FnOnce(&mut HandoverState, &State, i64) -> Drain) -> Drain {
         match self.poll_handover(|handover, state, now_ms| poll(handover, state, now_ms)) {
             Poll::Pending => Drain::Pending,
             // A stopped replica supplies no records.
@@ -120,13 +120,15 @@ impl PlannedHandover<'_> {
     /// replica has failed.
     fn poll_handover<T>(
         &self,
-        poll: impl FnOnce(&mut Handover, &mut State, i64) -> T,
+        poll: impl FnOnce(&mut HandoverState, &mut State, i64) -> T,
     ) -> Poll<Option<T>> {
-        let Some(mut inner) = self.0.try_lock_for_mail() else { return Poll::Pending };
+        let Some(mut inner) = self.0.try_lock_without_delivery() else { return Poll::Pending };
         self.0.inbox.deliver(&mut inner, None);
         let Inner { handover, replica, condition, .. } = &mut *inner;
-        let output =
-            condition.failure().is_none().then(|| poll(handover, replica, self.0.monotonic_ms()));
+        let output = condition
+            .failure()
+            .is_none()
+            .then(|| poll(handover, replica, self.0.clock.monotonic_ms()));
         self.0.release(inner);
         Poll::Ready(output)
     }
@@ -150,13 +152,13 @@ pub(super) fn warn_of_loss(log: &Log, from: Offset) {
 impl Inner {
     /// The acknowledgement that a client's write gets in place of `requested`; `None` to refuse it.
     pub(super) fn acks_granted(&self, requested: Acks) -> Option<Acks> {
-        match self.handover.intake(&self.replica, || self.clock.monotonic_ms()) {
-            Intake::Open => Some(requested),
+        match self.handover.write_admission(&self.replica, || self.clock.monotonic_ms()) {
+            WriteAdmission::Open => Some(requested),
             // A write with `acks=0` is let through, because no client would retry it, and the
             // successor may still fetch it.
             _ if requested == Acks::None => Some(requested),
-            Intake::Paused => None,
-            Intake::CommitFirst => Some(Acks::All),
+            WriteAdmission::Paused => None,
+            WriteAdmission::CommitFirst => Some(Acks::All),
         }
     }
 }

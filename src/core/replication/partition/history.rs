@@ -1,4 +1,4 @@
-//! Applies the log start and the compaction horizon from the metadata to one replica (decision
+//! The log start and the compaction horizon from the metadata, as one replica knows them (decision
 //! 050). The horizon is the offset below which tombstones and transaction markers may be dropped.
 //!
 //! Invariants:
@@ -9,14 +9,19 @@
 //! - No repair copies a range from a peer that lies below the horizon, or below what the replica
 //!   has compacted.
 
-use super::follow::view_of;
-use super::{DeferredActions, Error, Inner, Partition};
-use crate::replica::Input;
-use purlin_base::types::bounds::{Horizon, LogBounds, Tombstones, Writers};
+use purlin_base::types::bounds::{LogBounds, Writers};
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::pauses::PartitionPauses;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionEpoch};
+use purlin_base::types::tier::Pointer;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_storage::Log;
+use std::ops::Range;
+
+/// The offsets that only the bucket has.
+pub(super) struct Evicted {
+    pub(super) pointer: Pointer,
+    pub(super) offsets: Range<Offset>,
+    pub(super) max_timestamp: TimestampMs,
+}
 
 /// What a replica knows about the history that all replicas share.
 #[derive(Debug, Default)]
@@ -37,7 +42,7 @@ impl History {
 
     /// Where `log` has to end, if a rewind has withdrawn some of its offsets. `epoch` is the
     /// replica's leader epoch so far.
-    fn withdrawn_from(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
+    pub(super) fn withdrawn_from(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
         let start = log.log_start_offset();
         let decided = self.bounds.log_start;
@@ -62,7 +67,7 @@ impl History {
 
     /// The end of the remote tier, if `log` lacks the tier's last record or has a different one
     /// there. Only an unclean election lets such a log lead.
-    fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
+    pub(super) fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
         let pointer = self.bounds.pointer()?;
         let is_same = pointer.end <= log.log_end_offset()
             && log.epochs().epoch_for(pointer.end.plus(-1)) == Some(pointer.last_epoch);
@@ -103,201 +108,36 @@ impl History {
         let is_compacted = log.config().compact && offset < log.compacted_offset();
         self.may_differ_at(offset) || (is_compacted && !Mutant::RepairMixesCompaction.is_active())
     }
-}
 
-/// Access to the log start and the compaction horizon that all replicas share.
-#[derive(Debug)]
-pub struct SharedHistory<'a>(&'a Partition);
-
-impl Partition {
-    /// Gives access to the log start and compaction horizon that all replicas share.
-    #[must_use]
-    pub fn history(&self) -> SharedHistory<'_> {
-        SharedHistory(self)
-    }
-}
-
-impl SharedHistory<'_> {
-    /// Notes what the metadata says. The log start takes effect with the next leader epoch, or with
-    /// [`Self::adopt_log_start`]; this call does not touch the disk.
-    pub fn set_bounds(&self, bounds: LogBounds) {
-        let wake = {
-            let known = &mut self.0.lock().history.bounds;
-            let before = std::mem::replace(known, known.merged(bounds));
-            before.tier.is_some() && before.start() != known.start()
-        };
-        self.0.finish(DeferredActions { wake, ..DeferredActions::default() });
+    pub(super) fn set_writers(&mut self, writers: Writers) {
+        self.writers = writers;
     }
 
-    /// Applies what the metadata says about mirroring: who may write, the fork offset, and any
-    /// rewind. Call it before the replica is assigned. May wait for the disk.
-    pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
-        let mut inner = self.0.lock();
-        inner.history.writers = writers;
-        if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
-            log.producer_state_mut().forget_below(fork);
-        }
-        let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
-        let epoch = inner.replica.leader_epoch();
-        let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log, epoch)) else {
-            return;
-        };
-        // The checkpoint is lowered first, or a power loss would look like a loss of records.
-        inner.promise.announce_truncation(end);
-        inner.step(Input::Stand { epoch });
-        inner.deferred.recovery_point_lowered = true;
-        self.0.release(inner);
-        purlin_base::info!(partition = %self.0.name, %end, "truncating the log for its mirror");
-        self.0.change(|inner| inner.rewind(end));
+    /// Takes newer bounds from the metadata. Returns whether a tiered log's start has moved.
+    pub(super) fn merge_bounds(&mut self, bounds: LogBounds) -> bool {
+        let known = &mut self.bounds;
+        let before = std::mem::replace(known, known.merged(bounds));
+        before.tier.is_some() && before.start() != known.start()
     }
 
-    /// Deletes the records below the decided log start. May wait for the disk.
-    pub fn adopt_log_start(&self) {
-        let has_moved = self.0.change(|inner| {
-            let before = inner.replica.log().start;
-            inner.adopt_log_start(false);
-            inner.replica.log().start != before
-        });
-        if has_moved {
-            self.0.notices.log_start_moved(&self.0.name);
-        }
+    pub(super) fn begin_epoch(&mut self) {
+        self.inherited = self.bounds.tombstone_horizon();
     }
 
-    /// The log start in the metadata. A restarted replica may not have adopted it yet.
-    pub fn decided_start(&self) -> Offset {
-        self.0.lock().history.log_start()
+    /// The tombstone horizon when the leader epoch began.
+    pub(super) fn inherited(&self) -> Offset {
+        self.inherited
     }
 
-    /// Whether the metadata proves that this replica lacks committed records.
-    pub fn lacks_committed(&self) -> bool {
-        let inner = self.0.lock();
-        inner.replica.log().end < inner.history.bounds.committed()
-    }
-
-    /// The log start that retention asks for, with the leader epoch. `None` unless this replica
-    /// leads and that offset has yet to be decided. May wait for the disk.
-    pub fn retention_start(
-        &self,
-        pauses: &PartitionPauses,
-    ) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
-        let now = self.0.clock.now();
-        let inner = self.0.lock();
-        let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
-        let start =
-            log.retention(now, inner.replica.high_watermark()).with_pauses(pauses).start()?;
-        // The local start says nothing about a remote tier.
-        let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
-        Ok(is_new.then_some((start, inner.replica.leader_epoch())))
-    }
-
-    /// The horizon that would let this leader drop its expired tombstones and markers, if it is
-    /// higher than the decided one and every replica has flushed up to it.
-    pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
-        let now = self.0.clock.now();
-        let inner = self.0.lock();
-        let due = inner.led_log(LeaderEpoch::NONE).ok()?.expired_upto(now)?;
-        let leader = inner.replica.leader()?;
-        let mut flushed = leader.followers().map(|(_, progress)| progress.flushed);
-        let horizon = flushed.try_fold(due, |least, flushed| Some(least.min(flushed?)))?;
-        let epochs = (leader.epoch(), leader.partition_epoch());
-        (horizon > inner.history.horizon()).then_some((horizon, epochs))
-    }
-
-    /// The compaction horizon as readers see it; `None` once the partition is closed.
-    pub fn horizon(&self) -> Option<Horizon> {
-        let inner = self.0.lock();
-        Some(Horizon {
-            offset: inner.history.horizon(),
-            expiries: inner.log.as_ref()?.compaction_progress().expiries(),
-        })
-    }
-
-    /// The offset after the last tombstone that a horizon at `horizon` lets expire.
-    pub fn tombstones_below(&self, horizon: Offset) -> Offset {
-        self.0
-            .lock()
-            .log
-            .as_ref()
-            .map_or(horizon, |log| log.compaction_progress().tombstones_below(horizon))
-    }
-
-    /// What compaction has done to a leader's tombstones; `None` once the partition is closed.
-    pub fn tombstones(&self) -> Option<Tombstones> {
-        let inner = self.0.lock();
-        let log = inner.log.as_ref()?;
-        let removed_below =
-            inner.history.inherited.max(log.compaction_progress().tombstones_removed_below());
-        Some(Tombstones { removed_below, applied_below: log.compacted_offset().max(removed_below) })
-    }
-
-    /// Discards this replica's contents, because they differ from those of the others. A leader
-    /// resigns if another replica is in sync. A follower leaves the ISR, quarantines its log, and
-    /// copies the leader's.
-    pub fn copy_afresh(&self, reason: &str) {
-        let mut inner = self.0.lock();
-        let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
-        let Some(log) = inner.log.as_mut().filter(has_records) else { return };
-        purlin_base::error!(partition = %self.0.name, reason, "the replica will be copied afresh");
-        if let Err(error) = log.owe_fresh_copy() {
-            purlin_base::error!(partition = %self.0.name, %error, "that could not be recorded");
-        }
-        inner.condition.begin_refetch();
-        inner.corruption_changed();
-        self.0.release(inner);
-    }
-}
-
-impl Inner {
-    fn rewind(&mut self, end: Offset) {
-        let Some(log) = self.log.as_mut() else { return };
-        let truncated =
-            if end == log.log_start_offset() { log.reset_to(end) } else { log.truncate_to(end) };
-        match truncated.and_then(|()| log.forget_missing_tail()).map(|()| view_of(log)) {
-            Ok(view) => self.on_truncated(view),
-            Err(error) => self.fail_with(&error),
-        }
-    }
-
-    /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
-    pub(super) fn enter_epoch(&mut self, leads: bool) {
-        self.history.inherited = self.history.bounds.tombstone_horizon();
-        if !Mutant::LogStartForgotten.is_active() {
-            self.adopt_log_start(leads);
-        }
-        if let Some(log) = self.log.as_mut().filter(|_| leads) {
-            log.note_missing(self.history.bounds.horizon);
-        }
-    }
-
-    fn adopt_log_start(&mut self, is_elected: bool) {
-        // Above its high watermark, a follower or a deposed leader may hold records that were never
-        // committed. A log start above them would acknowledge them.
-        let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
-        let elected = self.log.as_ref().filter(|_| is_elected);
-        let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
-        let start = self.history.bounds.log_start.max(uploaded.unwrap_or_default()).min(limit);
-        let is_usable = self.condition.is_usable();
-        let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
-        else {
-            return;
-        };
-        let adopted = if start > log.log_end_offset() {
-            log.reset_to(start).map(|()| view_of(log)).map(|view| self.on_truncated(view))
-        } else {
-            log.raise_log_start(start).map(|_| self.start_raised(start))
-        };
-        if let Err(error) = adopted {
-            // A replica that cannot hide deleted records must not serve.
-            self.fail_with(&error);
-        }
-    }
-
-    /// Whether tombstones and markers below `limit` may be dropped now: a leader must not drop what
-    /// a follower has yet to copy.
-    pub(super) fn may_expire_below(&self, limit: Offset) -> bool {
-        limit <= self.history.horizon()
-            && self.replica.leader().is_none_or(|leader| {
-                leader.followers().all(|(_, progress)| progress.end.is_some_and(|end| end >= limit))
-            })
+    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
+        let bounds = self.bounds();
+        let tier = bounds.tier?;
+        let offsets = self.start_below(log.log_start_offset())..log.log_start_offset();
+        let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
+        // An unclean election moves the local start before the metadata does.
+        let is_decided = offsets.end <= bounds.log_start;
+        let max_timestamp =
+            if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
+        Some(Evicted { pointer, offsets, max_timestamp })
     }
 }

@@ -1,21 +1,21 @@
 //! The disk space and memory that a partition can be made to give back.
 
-use super::Partition;
-use purlin_storage::Log;
+use super::{Error, Partition};
+use purlin_storage::{Log, Removed};
 
 /// Frees disk space and memory that a replica holds.
 #[derive(Debug)]
-pub struct Holdings<'a>(&'a Partition);
+pub struct Reclaim<'a>(&'a Partition);
 
 impl Partition {
     /// Gives access to the disk space and memory that this replica can give back.
     #[must_use]
-    pub fn holdings(&self) -> Holdings<'_> {
-        Holdings(self)
+    pub fn reclaim(&self) -> Reclaim<'_> {
+        Reclaim(self)
     }
 }
 
-impl Holdings<'_> {
+impl Reclaim<'_> {
     /// Gives back disk space that the log has reserved and not used. May wait for the disk.
     pub fn release_unused(&self) {
         if let Some(Err(error)) = self.0.lock().log.as_mut().map(Log::release_unused) {
@@ -43,5 +43,35 @@ impl Holdings<'_> {
         if let Some(log) = &mut inner.log {
             log.forget_producers(idle_ms, high_watermark);
         }
+    }
+
+    /// Removes the segments below the log start, and forgets expired producers. May wait for the
+    /// disk.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
+    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
+        let now = self.0.clock.now();
+        let mut inner = self.0.lock();
+        if inner.condition.failure().is_some() {
+            return Ok(Vec::new());
+        }
+        let high_watermark = inner.replica.high_watermark();
+        let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
+        let before = log.log_start_offset();
+        let result = log.remove_deleted(now, high_watermark).map_err(Error::from);
+        let start = log.log_start_offset();
+        if result.is_err() {
+            // A failed read may succeed later. A failed write or removal has failed the log, which
+            // stops the replica.
+            inner.fail_if_log_did();
+        } else if start != before {
+            inner.start_raised(start);
+        }
+        self.0.release(inner);
+        if result.as_ref().is_ok_and(|removed| !removed.is_empty()) {
+            self.0.notices.log_start_moved(&self.0.name);
+        }
+        result
     }
 }

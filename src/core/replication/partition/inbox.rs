@@ -13,9 +13,9 @@
 //! The inbox's lock is taken after the partition's, and is never held during I/O.
 
 use super::Inner;
-use super::follow::FollowerStatus;
+use super::position::FollowerStatus;
 use crate::replica::FlushReport;
-use crate::replica::short::{self, News, Tallied, Tally};
+use crate::replica::short::{self, CommitInput, Tallied, Tally};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, Offset};
@@ -90,7 +90,7 @@ impl Inbox {
                 return Posted::Refused;
             }
             let posted = match &mut contents.role {
-                Some(Role::Leader(tally)) => match tally.hold(News::Flushed(upto)) {
+                Some(Role::Leader(tally)) => match tally.hold(CommitInput::Flushed(upto)) {
                     Tallied::Held => Posted::Held,
                     Tallied::Due | Tallied::Irregular => return Posted::Refused,
                 },
@@ -104,7 +104,7 @@ impl Inbox {
         })
     }
 
-    pub(super) fn post_fetch(&self, fetch: News) -> Tallied {
+    pub(super) fn post_fetch(&self, fetch: CommitInput) -> Tallied {
         self.with(|contents| contents.tally().map_or(Tallied::Irregular, |tally| tally.hold(fetch)))
     }
 
@@ -124,7 +124,7 @@ impl Inbox {
 
     /// As [`Self::deliver`], with a fetch that may complete a commit. Returns false if the fetch
     /// could no longer be counted on the fast path.
-    pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: News) -> bool {
+    pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: CommitInput) -> bool {
         self.with(|contents| {
             let is_regular = contents.tally().is_some_and(|tally| tally.add(fetch));
             contents.deliver(inner, None);
@@ -157,9 +157,10 @@ impl Inbox {
             contents.role = match inner.replica.leader() {
                 Some(_) if log.epochs().latest() > Some(epoch) => None,
                 Some(_) => Tally::of(&inner.replica).map(Role::Leader),
-                None => {
-                    inner.follower_status(node).filter(|status| status.is_sound).map(Role::Follower)
-                }
+                None => inner
+                    .follower_status(node)
+                    .filter(|status| status.is_verified)
+                    .map(Role::Follower),
             };
             contents.tally().is_some()
         })

@@ -1,5 +1,6 @@
 //! How a partition is opened, takes its role and settings from the metadata, and is closed.
 
+use super::activity::{Active, Activity, PARTITION_QUIET_MS};
 use super::ahead::Ahead;
 use super::follow::view_of;
 use super::log_trust::LogTrust;
@@ -14,7 +15,7 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
 };
 use purlin_storage::flush::Flusher;
-use purlin_storage::{Log, LogConfig, OpenHints, RecoveryReport, Removed};
+use purlin_storage::{Log, LogConfig, OpenHints, RecoveryReport};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -115,8 +116,8 @@ impl Partition {
             ahead: Ahead::default(),
             upstream: Default::default(),
             tiers: Default::default(),
-            point: Default::default(),
-            settled: Default::default(),
+            restore_point: Default::default(),
+            dead_letter_bound: Default::default(),
             source_start: Default::default(),
             compactions: Default::default(),
             flusher: options.flusher,
@@ -132,7 +133,7 @@ impl Partition {
         let Assignment { leader, leader_epoch: epoch, partition_epoch, replicas, isr, elr } =
             assignment;
         let is_replica = replicas.iter().any(|(replica, _)| *replica == node);
-        let now_ms = self.monotonic_ms();
+        let now_ms = self.clock.monotonic_ms();
         let mut inner = self.lock();
         let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
         let leads = leader == node && is_replica;
@@ -160,7 +161,7 @@ impl Partition {
         inner.step(if leads {
             Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms }
         } else if leader == NodeId::NONE || !is_replica {
-            Input::Stand { epoch }
+            Input::BecomeIdle { epoch }
         } else {
             Input::Follow { leader, epoch }
         });
@@ -198,9 +199,26 @@ impl Partition {
     /// Lets followers that fell behind leave the ISR, and those that caught up join it. It must be
     /// called much more often than `replica.lag.time.max.ms`.
     pub fn tick(&self) {
-        let now_ms = self.monotonic_ms();
+        let now_ms = self.clock.monotonic_ms();
         self.change(|inner| inner.step(Input::Tick { now_ms }));
         self.retry_flush();
+    }
+
+    /// Takes the partition out of `active` if it may rest.
+    pub(super) fn deactivate_if_quiet(&self, active: &Arc<Active>) {
+        let mut inner = self.lock();
+        let now_ms = self.clock.monotonic_ms();
+        match inner.activity {
+            Activity::Busy => inner.activity = Activity::Quiet { since_ms: now_ms },
+            Activity::Quiet { since_ms }
+                if now_ms - since_ms >= PARTITION_QUIET_MS && inner.is_settled() =>
+            {
+                let key = (self.topic_id, self.name.partition);
+                active.keys().remove(&key);
+                inner.activity = Activity::Resting(Arc::clone(active), key);
+            }
+            _ => {}
+        }
     }
 
     /// Repeats a flush that was postponed for lack of a file descriptor or of space. Also reports a
@@ -219,51 +237,10 @@ impl Partition {
         });
     }
 
-    /// Whether the replica is stopped although its disk works, so that reopening brings it back.
-    #[must_use]
-    pub fn can_reopen(&self) -> bool {
-        let inner = self.lock();
-        let works = |log: &Log| {
-            log.home().is_reopenable()
-                || (inner.condition.is_disk_excused() && log.failure().is_none())
-        };
-        inner.condition.failure().is_some() && inner.log.as_ref().is_some_and(works)
-    }
-
     /// Asks for a flush of everything appended so far. Topics with `write.caching` flush through
     /// this alone.
     pub fn request_flush(&self) {
         self.finish(DeferredActions { flush: true, ..DeferredActions::default() });
-    }
-
-    /// Removes the segments below the log start, and forgets expired producers. May wait for the
-    /// disk.
-    ///
-    /// # Errors
-    /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
-    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
-        let now = self.clock.now();
-        let mut inner = self.lock();
-        if inner.condition.failure().is_some() {
-            return Ok(Vec::new());
-        }
-        let high_watermark = inner.replica.high_watermark();
-        let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
-        let before = log.log_start_offset();
-        let result = log.remove_deleted(now, high_watermark).map_err(Error::from);
-        let start = log.log_start_offset();
-        if result.is_err() {
-            // A failed read may succeed later. A failed write or removal has failed the log, which
-            // stops the replica.
-            inner.fail_if_log_did();
-        } else if start != before {
-            inner.start_raised(start);
-        }
-        self.release(inner);
-        if result.as_ref().is_ok_and(|removed| !removed.is_empty()) {
-            self.notices.log_start_moved(&self.name);
-        }
-        result
     }
 
     /// Flushes and closes the log. Waiting requests fail with `NotLeader`. Returns what the last
@@ -314,5 +291,14 @@ impl Partition {
         };
         self.finish(DeferredActions { wake: true, followers: true, ..DeferredActions::default() });
         log
+    }
+}
+
+impl Inner {
+    fn is_settled(&self) -> bool {
+        self.condition.is_usable()
+            && !self.condition.must_refetch()
+            && self.replica.is_settled()
+            && self.log.as_ref().is_some_and(Log::is_settled)
     }
 }

@@ -1,7 +1,6 @@
 //! Tracks where a replica's own log is no reliable evidence of what was committed, such as after a
 //! restart, corruption or a missed election (decision 010).
 
-use super::{Inner, Partition};
 use crate::replica::{self, FetchClaim};
 use purlin_base::env::spawn;
 use purlin_base::types::bounds::Commit;
@@ -33,6 +32,16 @@ impl LogTrust {
             recovered_end: log.log_end_offset(),
             tail_verified_in: None,
         }
+    }
+
+    pub(super) fn configure(&mut self, records_commits: bool, missed_election: bool) {
+        self.records_commits = records_commits;
+        self.missed_election = missed_election;
+    }
+
+    /// Whether the node proposes withheld commits to the metadata.
+    pub(super) fn records_commits(&self) -> bool {
+        self.records_commits
     }
 
     /// Whether the record at `offset` is from before the log was opened.
@@ -104,46 +113,4 @@ impl LogTrust {
         }
         (claim.end > from).then_some(from)
     }
-}
-
-/// Access to the commits that the metadata has to record.
-#[derive(Debug)]
-pub struct Commits<'a>(&'a Partition);
-
-impl Partition {
-    /// Gives access to the commits that the metadata has to record.
-    #[must_use]
-    pub fn commits(&self) -> Commits<'_> {
-        Commits(self)
-    }
-}
-
-impl Commits<'_> {
-    /// Must be called before [`Partition::assign`]. `records_commits` says that the node proposes
-    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
-    /// this replica was absent.
-    pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
-        let log_trust = &mut self.0.lock().log_trust;
-        (log_trust.records_commits, log_trust.missed_election) = (records_commits, missed_election);
-    }
-
-    /// What the metadata has to record before this leader's high watermark advances.
-    pub fn withheld_commit(&self) -> Option<Commit> {
-        let inner = self.0.lock();
-        commit_upto(&inner, inner.replica.withheld()?)
-    }
-
-    /// What the metadata has to record with a log start that deletes every committed record. No log
-    /// will show their epoch any more.
-    pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
-        let inner = self.0.lock();
-        let empties =
-            inner.replica.knows_high_watermark() && start == inner.replica.high_watermark();
-        commit_upto(&inner, start).filter(|_| empties && inner.log_trust.records_commits)
-    }
-}
-
-fn commit_upto(leader: &Inner, end: Offset) -> Option<Commit> {
-    let last_epoch = leader.log.as_ref()?.epochs().epoch_for(end.plus(-1))?;
-    Some(Commit { leader_epoch: leader.replica.leader_epoch(), end, last_epoch })
 }

@@ -34,7 +34,7 @@ mod append;
 mod assertions;
 mod changes;
 mod checkpoints;
-mod committed;
+mod commits;
 mod compact;
 mod condition;
 mod contact;
@@ -45,45 +45,53 @@ mod flush;
 mod follow;
 mod group;
 mod handover;
+mod health;
 mod history;
 mod holdings;
 mod inbox;
 pub mod inspect;
+mod key;
 pub mod late;
 mod lifecycle;
 mod log_trust;
+mod lookups;
 mod mirrored;
 mod offsets;
 mod pipeline;
 mod point;
+mod position;
 mod progress;
 mod promise;
 mod read;
 pub mod rejected;
+mod remote;
 mod repair;
 mod replicas;
 pub mod serve;
 mod share;
+mod shared_history;
 mod supply;
 mod table;
 mod tiers;
 mod transactions;
 mod upload;
+mod visible;
 mod waiters;
+mod watch;
 
 pub use append::{Acks, Appended};
 pub use changes::ChangeCount;
 pub use changes::ChangeGuard;
 pub use changes::Watcher;
-pub use checkpoints::Checkpoint;
-pub use committed::Watermark;
+pub use checkpoints::{Checkpoint, Watermark};
 pub use corruption::LogSummary;
 pub use error::Error;
-pub use follow::{FetchPosition, FollowError, LeaderResponse, Took};
+pub use follow::{Applied, FollowError, LeaderResponse};
 pub use group::{Group, Written};
 pub use lifecycle::{Assignment, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
-pub use point::Hold;
+pub use point::CompactionPause;
+pub use position::FetchPosition;
 pub use read::next_offset;
 pub use read::{Isolation, ReadRequest, ReadResult, Reads, Records};
 pub use supply::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
@@ -91,7 +99,7 @@ pub use table::{Sweep, Table};
 pub use transactions::Marker;
 pub use transactions::TxnGuard;
 pub use upload::LocalLog;
-pub use waiters::WatchGuard;
+pub use watch::WatchGuard;
 
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
 use purlin_base::env::clock::Clock;
@@ -146,9 +154,9 @@ pub struct Partition {
     sessions: Sessions,
     ahead: ahead::Ahead,
     upstream: contact::Upstream,
-    pub tiers: tiers::Tiers,
-    pub point: point::Point,
-    pub settled: share::Settled,
+    pub tiers: remote::Tiers,
+    pub restore_point: point::RestorePoint,
+    pub dead_letter_bound: share::DeadLetterBound,
     pub source_start: mirrored::SourceStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
@@ -163,7 +171,7 @@ struct Inner {
     /// `None` once the partition was closed or deleted.
     log: Option<Log>,
     replica: replica::State,
-    handover: replica::Handover,
+    handover: replica::HandoverState,
     /// The effects of the current step. They are kept here so that a step does not allocate.
     effects: Vec<Effect>,
     /// Empty while the lock is free: [`Partition::release`] takes it.
@@ -177,7 +185,7 @@ struct Inner {
     activity: activity::Activity,
     replicas: replicas::Replicas,
     promise: promise::Promise,
-    follower_starts: supply::FollowerStarts,
+    follower_starts: replicas::FollowerStarts,
     progress: progress::Progress,
     /// When the leader last changed, on the monotonic clock.
     rerouted_ms: Option<i64>,
@@ -267,18 +275,9 @@ impl Partition {
         self.lock().replica.leader().is_some()
     }
 
-    /// How many offsets each follower is behind the log end. A follower that has not fetched in
-    /// this leader epoch is left out. Empty on a follower.
-    #[must_use]
-    pub fn follower_lags(&self) -> Vec<(NodeId, i64)> {
-        let inner = self.lock();
-        let end = inner.replica.log().end;
-        let leader = inner.replica.leader();
-        let followers = leader.into_iter().flat_map(replica::Leader::followers);
-        let lag = |(node, progress): (NodeId, &replica::Progress)| {
-            progress.end.map(|theirs| (node, end.since(theirs).max(0)))
-        };
-        followers.filter_map(lag).collect()
+    /// Whether this node leads, and has committed everything from before its election.
+    pub fn knows_high_watermark(&self) -> bool {
+        self.lock().replica.knows_high_watermark()
     }
 
     /// Why this replica is stopped, if its storage failed.
@@ -311,7 +310,7 @@ impl Partition {
     /// acknowledgement. It can block, because the current holder may be waiting for the disk.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         loop {
-            let mut inner = self.lock_for_mail();
+            let mut inner = self.lock_without_delivery();
             if !self.inbox.has_mail() {
                 return inner;
             }
@@ -326,12 +325,12 @@ impl Partition {
     }
 
     /// Takes the lock without emptying the inbox. The caller does that along with its own step.
-    fn lock_for_mail(&self) -> MutexGuard<'_, Inner> {
+    fn lock_without_delivery(&self) -> MutexGuard<'_, Inner> {
         self.enter(spawn::lock_in_place(&self.inner))
     }
 
-    /// As [`Self::lock_for_mail`], unless that would wait.
-    fn try_lock_for_mail(&self) -> Option<MutexGuard<'_, Inner>> {
+    /// As [`Self::lock_without_delivery`], unless that would wait.
+    fn try_lock_without_delivery(&self) -> Option<MutexGuard<'_, Inner>> {
         spawn::lock_briefly(&self.inner).map(|locked| self.enter(locked))
     }
 
@@ -377,11 +376,6 @@ impl Partition {
         let result = change(&mut inner);
         self.release(inner);
         result
-    }
-
-    /// Milliseconds on a clock that never goes back.
-    fn monotonic_ms(&self) -> i64 {
-        self.clock.monotonic_ms()
     }
 
     /// Runs deferred actions. The caller must not hold the lock.
@@ -525,14 +519,14 @@ impl Inner {
     fn fail_with(&mut self, error: &purlin_storage::Error) {
         let disk_works = matches!((&self.log, error), (Some(log), purlin_storage::Error::Io { source, .. }) if log.home().reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
-            self.step_aside(&error.to_string())
+            self.stop_for_reopening(&error.to_string())
         } else {
             self.fail(&error.to_string())
         }
     }
 
     /// Stops the replica although its disk works, so that the node reopens it.
-    fn step_aside(&mut self, reason: &str) {
+    fn stop_for_reopening(&mut self, reason: &str) {
         self.fail(reason);
         self.condition.excuse_disk();
     }

@@ -1,7 +1,5 @@
 //! How long a leader's writes have waited to commit, whatever the cause.
 
-use super::Partition;
-use super::waiters::Outcome;
 use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
@@ -39,7 +37,7 @@ impl Progress {
         }
     }
 
-    fn stall(
+    pub(super) fn stall(
         &self,
         replica: &State,
         now_ms: i64,
@@ -60,28 +58,5 @@ impl Progress {
             reached < Some(mark.end)
         };
         Some(Stall { waited_ms, awaited: leader.isr_maximal().into_iter().filter(lacks).collect() })
-    }
-}
-
-impl Partition {
-    /// The stall of this leader, if writes have waited at least `waited_ms_min`. `None` below the
-    /// minimum ISR, where new writes are rejected instead.
-    pub fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
-        let inner = self.lock();
-        inner
-            .progress
-            .stall(&inner.replica, self.monotonic_ms(), self.node, waited_ms_min)
-            .filter(|_| inner.replica.has_enough_replicas())
-    }
-
-    /// Fails the requests that have waited this long for followers, so that their clients look
-    /// for another leader. The records may still commit.
-    pub fn release_stalled(&self, waited_ms_min: i64) {
-        let mut inner = self.lock();
-        let stall =
-            inner.progress.stall(&inner.replica, self.monotonic_ms(), self.node, waited_ms_min);
-        if stall.is_some_and(|stall| !stall.awaited.contains(&self.node)) {
-            inner.waiters.fail_all(Outcome::NotLeader);
-        }
     }
 }

@@ -1,17 +1,20 @@
 //! Consumers' reads. Records in the tail cache or the page cache are returned at once. Others are
 //! read from the disk outside the async workers.
+//!
+//! A node without a quorum serves only the prefix that it knows to be committed:
+//! [`Reads::read_known`].
 
+use super::ahead::READ_AHEAD_MS_MAX;
 use super::tiers::Admit;
 use super::{Error, Inner, Partition};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
-use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId};
+use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
 use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
 use purlin_storage::{Cursors, Log, Outgoing, ReadPlan};
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// What a consumer may see of transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +53,7 @@ pub struct ReadRequest {
 pub enum Records {
     /// The records are in memory, or there are none.
     Ready(Bytes),
-    /// The records are on disk, and [`Partition::load`] reads them.
+    /// The records are on disk, and [`Reads::load`] reads them.
     Cold(ReadPlan),
 }
 
@@ -101,102 +104,14 @@ impl ReadResult {
 }
 
 impl Partition {
-    /// As [`Self::read`], from a leader or from a follower (KIP-392). A follower serves what it
-    /// knows to be committed.
-    ///
-    /// # Errors
-    /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
-    /// the leader may well have that offset, so it is not out of range.
-    pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadResult, Error> {
-        self.reads_for(Audience::Consumer).read_from_any(request)
+    /// Gives access to the partition as consumers read it.
+    #[must_use]
+    pub fn reads(&self) -> Reads<'_> {
+        self.reads_for(Audience::Consumer)
     }
 
     pub fn reads_for(&self, audience: Audience) -> Reads<'_> {
         Reads { partition: self, audience, cursors: None }
-    }
-
-    /// As [`Self::epoch_end_offset`], of this replica's own log, leader or not (KIP-392).
-    ///
-    /// # Errors
-    /// As [`Self::epoch_end_offset`].
-    pub fn epoch_end_offset_from_any(
-        &self,
-        current_leader_epoch: LeaderEpoch,
-        requested_epoch: LeaderEpoch,
-    ) -> Result<(LeaderEpoch, Offset), Error> {
-        let inner = self.lock();
-        if inner.replica.follower().is_none() {
-            drop(inner);
-            return self.epoch_end_offset(current_leader_epoch, requested_epoch);
-        }
-        Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
-    }
-
-    /// The replica from which a consumer in `rack` should read at `offset` (KIP-392): the in-sync
-    /// follower in that rack with the longest log. `None` if the leader is in that rack, if no
-    /// follower qualifies, or if this node does not lead.
-    #[must_use]
-    pub fn preferred_read_replica(
-        &self,
-        rack: &str,
-        racks: &BTreeMap<NodeId, String>,
-        offset: Offset,
-    ) -> Option<NodeId> {
-        let inner = self.lock();
-        let leader = inner.replica.leader()?;
-        let is_near = |node: NodeId| racks.get(&node).is_some_and(|its| its == rack);
-        if rack.is_empty() || is_near(self.node) || offset < inner.replica.log().start {
-            return None;
-        }
-        let near = leader.followers().filter_map(|(node, progress)| {
-            let usable = is_near(node)
-                && leader.isr().contains(&node)
-                && progress.broker_epoch.is_some()
-                && progress.end.is_some_and(|end| end >= offset);
-            usable.then_some((progress.end, Reverse(node)))
-        });
-        near.max().map(|(_, Reverse(node))| node)
-    }
-
-    /// Reads whole batches from `request.offset` on. Never waits for the disk's contents: what is
-    /// not in the tail cache comes back as [`Records::Cold`]. Records of the remote tier are
-    /// missing until they are downloaded, which wakes the watchers.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
-    /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
-    /// watermark and log end the response is empty.
-    pub fn read(&self, request: ReadRequest) -> Result<ReadResult, Error> {
-        self.reads_for(Audience::Consumer).read(request)
-    }
-
-    /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when
-    /// the records were deleted meanwhile: the next read finds the log as it is then.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] for corrupt bytes, which are never served; [`Error::Storage`] when the
-    /// disk does not read.
-    pub async fn load(&self, records: Records) -> Result<Bytes, Error> {
-        self.reads_for(Audience::Consumer).load(records).await
-    }
-
-    /// Executes a plan on a blocking thread, and returns it with its batches.
-    async fn load_cold(&self, plan: ReadPlan) -> Result<(ReadPlan, Bytes), Error> {
-        let read = move || {
-            let result = plan.execute();
-            (plan, result)
-        };
-        let Some((plan, result)) = spawn::blocking("cold read", read).await else {
-            return Err(Error::NotLeader);
-        };
-        match result {
-            Ok(bytes) => Ok((plan, bytes)),
-            Err(purlin_storage::Error::Moved) => Ok((plan, Bytes::new())),
-            Err(error) => {
-                self.integrity().read_failed(&error);
-                Err(error.into())
-            }
-        }
     }
 }
 
@@ -219,17 +134,30 @@ impl<'a> Reads<'a> {
         Self { cursors, ..self }
     }
 
-    /// As [`Partition::read`].
+    /// Reads whole batches from `request.offset` on. Never waits for the disk's contents: what is
+    /// not in the tail cache comes back as [`Records::Cold`]. Records of the remote tier are
+    /// missing until they are downloaded, which wakes the watchers.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
+    /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
+    /// watermark and log end the response is empty.
     pub fn read(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_led, request)
     }
 
-    /// As [`Partition::read_from_any`].
+    /// As [`Self::read`], from a leader or from a follower (KIP-392). A follower serves what it
+    /// knows to be committed.
+    ///
+    /// # Errors
+    /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
+    /// the leader may well have that offset, so it is not out of range.
     pub fn read_from_any(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_any, request)
     }
 
-    /// As [`Partition::read_known`].
+    /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
+    /// prefix gives [`Error::NotLeader`], since another replica may hold it.
     pub fn read_known(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_known, request)
     }
@@ -256,7 +184,12 @@ impl<'a> Reads<'a> {
         self.load(records).await.map(Outgoing::from)
     }
 
-    /// As [`Partition::load`].
+    /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when
+    /// the records were deleted meanwhile: the next read finds the log as it is then.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] for corrupt bytes, which are never served; [`Error::Storage`] when the
+    /// disk does not read.
     pub async fn load(self, records: Records) -> Result<Bytes, Error> {
         let Self { partition, audience, cursors } = self;
         let mut plan = match records {
@@ -267,12 +200,12 @@ impl<'a> Reads<'a> {
         loop {
             let (done, bytes) = match partition.ahead.take(&plan).await {
                 Some(bytes) => (plan, bytes),
-                None => partition.load_cold(plan).await?,
+                None => self.load_cold(plan).await?,
             };
             let (bytes, next) = match occupied(&bytes, audience) {
                 Occupied::None { last, next } => (last, next),
                 Occupied::Some { batches, next } => {
-                    partition.read_ahead(&done, next, cursors.is_some());
+                    self.read_ahead(&done, next, cursors.is_some());
                     return Ok(batches);
                 }
                 Occupied::Nothing => return Ok(without_records),
@@ -288,6 +221,49 @@ impl<'a> Reads<'a> {
             }
         }
     }
+
+    /// Executes a plan on a blocking thread, and returns it with its batches.
+    async fn load_cold(self, plan: ReadPlan) -> Result<(ReadPlan, Bytes), Error> {
+        let read = move || {
+            let result = plan.execute();
+            (plan, result)
+        };
+        let Some((plan, result)) = spawn::blocking("cold read", read).await else {
+            return Err(Error::NotLeader);
+        };
+        match result {
+            Ok(bytes) => Ok((plan, bytes)),
+            Err(purlin_storage::Error::Moved) => Ok((plan, Bytes::new())),
+            Err(error) => {
+                self.partition.integrity().read_failed(&error);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Starts reading from `next` in the background, if `done` continued the previous read.
+    fn read_ahead(self, done: &ReadPlan, next: Offset, may_stream: bool) {
+        if !self.partition.ahead.note_read(done.from(), next) {
+            return;
+        }
+        let plan = self.partition.lock().log.as_ref().and_then(|log| done.ahead(log, next));
+        let Some(plan) = plan.filter(|plan| !(may_stream && plan.can_stream())) else { return };
+        let (sender, piece) = oneshot::channel();
+        self.partition.ahead.set_expected(next, piece);
+        let myself = self.partition.myself.clone();
+        // The task needs no handle, because it ends by itself after a bounded wait.
+        drop(spawn::spawn("read ahead", async move {
+            let piece = spawn::blocking("read ahead", move || plan.execute()).await.flatten();
+            if let Some(piece) = piece
+                && sender.send(piece).is_ok()
+            {
+                tokio::time::sleep(Duration::from_millis(READ_AHEAD_MS_MAX)).await;
+                if let Some(partition) = myself.upgrade() {
+                    partition.ahead.forget(next);
+                }
+            }
+        }));
+    }
 }
 
 /// The offset after the last of these batches.
@@ -298,7 +274,7 @@ pub fn next_offset(batches: &Bytes) -> Option<Offset> {
 impl Inner {
     pub(super) fn admit_led(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.led_log(request.current_leader_epoch)?;
-        let start = self.log_start(log);
+        let start = self.visible(log).log_start();
         let end = log.log_end_offset();
         if request.offset < start || request.offset > end {
             return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
@@ -311,7 +287,7 @@ impl Inner {
             return self.admit_led(request);
         }
         let log = self.copied_log(request.current_leader_epoch)?;
-        let start = self.log_start(log);
+        let start = self.visible(log).log_start();
         let end = log.log_end_offset();
         // A follower can hear of an eviction before it hears that the tier has those records.
         let is_decided = request.offset < self.history.bounds().start();
@@ -328,72 +304,6 @@ impl Inner {
         Ok(log)
     }
 
-    /// Reads below the high watermark. Several cached batches are returned as a plan, so that they
-    /// are not copied under the lock.
-    pub(super) fn read(
-        &self,
-        log: &Log,
-        request: ReadRequest,
-        audience: Audience,
-    ) -> Result<ReadResult, Error> {
-        let high_watermark = self.replica.high_watermark();
-        let last_stable_offset = log.last_stable_offset(high_watermark);
-        let mut upto = match request.isolation {
-            _ if Mutant::ReadBeyondHighWatermark.is_active() => log.log_end_offset(),
-            Isolation::ReadUncommitted => high_watermark,
-            Isolation::ReadCommitted => last_stable_offset,
-        };
-        let records = if request.offset >= upto {
-            Records::Ready(Bytes::new())
-        } else {
-            let mut plan =
-                log.read(request.offset, upto, request.bytes_max, request.at_least_one)?;
-            let mut without_records = Bytes::new();
-            loop {
-                if let Some(next) = plan.shareable_upto() {
-                    upto = next;
-                    break Records::Cold(plan);
-                }
-                let Some(bytes) = plan.bytes_if_cached() else { break Records::Cold(plan) };
-                let (bytes, next) = match occupied(&bytes, audience) {
-                    Occupied::None { last, next } => (last, next),
-                    Occupied::Some { batches, .. } => break Records::Ready(batches),
-                    Occupied::Nothing => break Records::Ready(without_records),
-                };
-                match plan.read_on(log, next) {
-                    Some(further) => (plan, without_records) = (further, bytes),
-                    None => break Records::Ready(bytes),
-                }
-            }
-        };
-        // Later transactions are listed by the fetch that returns their records.
-        let upto = match &records {
-            Records::Ready(bytes) => next_offset(bytes).unwrap_or(upto),
-            Records::Cold(_) => upto,
-        };
-        let aborted = match request.isolation {
-            Isolation::ReadUncommitted => None,
-            Isolation::ReadCommitted if records.is_empty() => Some(Vec::new()),
-            Isolation::ReadCommitted if !log.segments().has_txn_index_from(request.offset) => {
-                Some(Vec::new())
-            }
-            Isolation::ReadCommitted => Some(
-                spawn::in_place(|| log.aborted_transactions(request.offset, upto))?
-                    .into_iter()
-                    .map(|aborted| (aborted.producer_id, aborted.first_offset))
-                    .collect(),
-            ),
-        };
-        Ok(ReadResult {
-            records,
-            high_watermark,
-            last_stable_offset,
-            log_start_offset: self.log_start(log),
-            aborted,
-            leader_epoch: self.replica.leader_epoch(),
-        })
-    }
-
     /// The log in any role, if this replica agrees with the caller about the leader epoch
     /// (KIP-320).
     pub(super) fn copied_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
@@ -402,5 +312,15 @@ impl Inner {
             Err(error) => return Err(error),
         }
         self.log.as_ref().filter(|_| !self.condition.is_ending()).ok_or(Error::NotLeader)
+    }
+
+    fn admit_known(&self, request: &ReadRequest) -> Result<&Log, Error> {
+        let log = self.readable_log()?;
+        let known = self.visible(log).log_start()..=self.replica.high_watermark();
+        known.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)
+    }
+
+    pub(super) fn readable_log(&self) -> Result<&Log, Error> {
+        self.copied_log(LeaderEpoch::NONE)
     }
 }

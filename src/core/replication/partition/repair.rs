@@ -4,13 +4,12 @@
 //! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
 
 use super::corruption::splits_records;
-use super::{Error, Inner, Partition};
+use super::{Error, Partition};
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
-use crate::replica::Follower;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_rpc::replica::{RangeRequest, ReplicaError};
 use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 
@@ -18,7 +17,20 @@ use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 /// paced too.
 const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
+/// Scrubs and repairs a replica. That work is called off once the replica stops, or must fetch
+/// again.
+#[derive(Debug)]
+pub struct Repair<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the scrubbing and repair of this replica.
+    #[must_use]
+    pub fn repairs(&self) -> Repair<'_> {
+        Repair(self)
+    }
+}
+
+impl Repair<'_> {
     /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were
     /// read; it may wait, or cancel by returning false.
     ///
@@ -28,9 +40,9 @@ impl Partition {
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
         let mut next = Some(Offset::ZERO);
         while let Some(offset) = next.filter(|_| pace(SCRUB_SEGMENT_COST_BYTES)) {
-            next = Repair(self).scrub_segment(offset, pace)?;
+            next = self.scrub_segment(offset, pace)?;
         }
-        Repair(self).rebuild_txn_indexes()
+        self.rebuild_txn_indexes()
     }
 
     /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to respond
@@ -45,12 +57,12 @@ impl Partition {
     ) -> Result<usize, Error> {
         let suspects =
             |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
-        let (reported, others) = self.inspect_log(suspects);
+        let (reported, others) = self.0.inspect_log(suspects);
         for offset in reported.into_iter().chain(others) {
-            Repair(self).scrub_segment(offset, &mut |_| true)?;
+            self.scrub_segment(offset, &mut |_| true)?;
         }
-        let repaired = Repair(self).repair_holes(fetch)?;
-        Repair(self).rebuild_txn_indexes().map(|()| repaired)
+        let repaired = self.repair_holes(fetch)?;
+        self.rebuild_txn_indexes().map(|()| repaired)
     }
 
     /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
@@ -58,8 +70,8 @@ impl Partition {
     /// # Errors
     /// Why this replica cannot supply the range. One that splits a batch is out of range.
     pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
-        let inner = self.lock();
-        let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
+        let inner = self.0.lock();
+        let agrees = inner.replica.agreed_epoch() == Some(request.leader_epoch);
         let log = inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
         let start = log.log_start_offset();
         let end = log.log_end_offset();
@@ -77,7 +89,7 @@ impl Partition {
         drop(inner);
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
         let mut batches = read.map_err(|error| {
-            self.integrity().found_corruption(&error);
+            self.0.integrity().found_corruption(&error);
             ReplicaError::Storage
         })?;
         let mut bytes = 0;
@@ -98,12 +110,7 @@ impl Partition {
             || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
         if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
     }
-}
 
-/// The steps of scrubs and repairs. Each is called off once the replica stops, or must fetch again.
-struct Repair<'a>(&'a Partition);
-
-impl Repair<'_> {
     /// Rebuilds the transaction indexes that failed their check.
     fn rebuild_txn_indexes(&self) -> Result<(), Error> {
         let segments = self.0.inspect_log(Log::segment_count);
@@ -193,7 +200,7 @@ impl Repair<'_> {
                 self.0.release(inner);
                 return Ok(0);
             }
-            match inner.log.as_ref().zip(inner.agreed_epoch()) {
+            match inner.log.as_ref().zip(inner.replica.agreed_epoch()) {
                 Some((log, epoch)) => (log.corrupt_ranges().holes().collect::<Vec<_>>(), epoch),
                 None => return Ok(0),
             }
@@ -256,7 +263,7 @@ impl Repair<'_> {
                 .log
                 .as_ref()
                 .is_some_and(|log| log.corrupt_ranges().end_of_holes(from) >= request.upto);
-            if has_hole && inner.agreed_epoch() == Some(leader_epoch) {
+            if has_hole && inner.replica.agreed_epoch() == Some(leader_epoch) {
                 inner.refetch_split(from);
             }
         });
@@ -308,14 +315,5 @@ impl Repair<'_> {
         }
         inner.resign(hole.from);
         self.0.release(inner);
-    }
-}
-
-impl Inner {
-    /// The current leader epoch, if this log is known to be a prefix of that leader's.
-    fn agreed_epoch(&self) -> Option<LeaderEpoch> {
-        let agrees = self.replica.leader().is_some()
-            || self.replica.follower().is_some_and(Follower::is_matched);
-        agrees.then(|| self.replica.leader_epoch())
     }
 }

@@ -1,13 +1,14 @@
 //! The leader's side of replication: what followers fetch and report.
 
 use super::{Error, Inner, Partition};
-use crate::replica::short::{News, Tallied};
-use crate::replica::{FetchClaim, FetchValidation, Input};
+use crate::replica::short::{CommitInput, Tallied};
+use crate::replica::{self, FetchClaim, FetchValidation, Input};
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_rpc::replica::{ReplicaError, ReportPartition};
 use purlin_storage::ReadPlan;
 use smallvec::SmallVec;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// One follower's fetch.
@@ -115,25 +116,6 @@ impl Supply {
     }
 }
 
-/// Each follower's log start, with the leader epoch in which it was reported.
-#[derive(Debug, Default)]
-pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
-
-impl FollowerStarts {
-    /// Records the follower's log start, and returns whether it has changed.
-    fn note(&mut self, fetch: &ReplicaFetch) -> bool {
-        let reported = (fetch.claim.leader_epoch, fetch.log_start);
-        self.0.insert(fetch.claim.follower, reported) != Some(reported)
-    }
-
-    fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
-        self.0
-            .get(&follower)
-            .filter(|reported| reported.0 == epoch)
-            .map_or(Offset::ZERO, |reported| reported.1)
-    }
-}
-
 /// The leader's handling of its followers' fetches and reports.
 #[derive(Debug)]
 pub struct Followers<'a>(&'a Partition);
@@ -163,7 +145,7 @@ impl Followers<'_> {
         &self,
         fetch: &ReplicaFetch,
     ) -> Result<ReplicaFetchResult, ReplicaError> {
-        self.fetch_from(fetch, Some(fetch.claim.end), self.0.monotonic_ms())
+        self.fetch_from(fetch, Some(fetch.claim.end), self.0.clock.monotonic_ms())
             .map(Supply::into_result)
     }
 
@@ -176,19 +158,25 @@ impl Followers<'_> {
     ) -> Result<Supply, ReplicaError> {
         let mut inner = self.0.lock();
         let supply = inner.fetch_as_replica(fetch, from, now_ms);
-        inner.deferred.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
+        inner.deferred.wake |= fetch.fresh
+            && supply.is_ok()
+            && inner.follower_starts.note(
+                fetch.claim.follower,
+                fetch.claim.leader_epoch,
+                fetch.log_start,
+            );
         self.0.release(inner);
         supply
     }
 
     /// Counts a fetch that only acknowledges records, and takes the lock only if that completes a
     /// commit. If it returns false, nothing was counted, and the fetch needs [`Self::fetch_from`].
-    pub(super) fn count_acknowledgement(&self, fetch: News) -> bool {
+    pub(super) fn count_acknowledgement(&self, fetch: CommitInput) -> bool {
         match self.0.inbox.post_fetch(fetch) {
             Tallied::Held => true,
             Tallied::Irregular => false,
             Tallied::Due => {
-                let mut inner = self.0.lock_for_mail();
+                let mut inner = self.0.lock_without_delivery();
                 let is_counted = self.0.inbox.deliver_with(&mut inner, fetch);
                 self.0.release(inner);
                 is_counted
@@ -203,7 +191,7 @@ impl Followers<'_> {
     /// [`Error::NotLeader`], [`Error::Storage`].
     pub fn low_watermark(&self, replicas: &[NodeId]) -> Result<Offset, Error> {
         let inner = self.0.lock();
-        let own = inner.log_start(inner.led_log(LeaderEpoch::NONE)?);
+        let own = inner.visible(inner.led_log(LeaderEpoch::NONE)?).log_start();
         let epoch = inner.replica.leader_epoch();
         let others = replicas.iter().filter(|id| **id != self.0.node);
         let starts = others.map(|id| inner.follower_starts.of(*id, epoch));
@@ -221,7 +209,7 @@ impl Followers<'_> {
         broker_epoch: BrokerEpoch,
         report: &ReportPartition,
     ) -> Result<(), ReplicaError> {
-        let now_ms = self.0.monotonic_ms();
+        let now_ms = self.0.clock.monotonic_ms();
         let leader_epoch = report.leader_epoch;
         let end = report.end;
         let flushed = report.flushed;
@@ -251,6 +239,57 @@ impl Followers<'_> {
         let inner = self.0.lock();
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
         progress.is_some_and(|progress| progress.end > Some(end))
+    }
+
+    /// How many offsets each follower is behind the log end. A follower that has not fetched in
+    /// this leader epoch is left out. Empty on a follower.
+    #[must_use]
+    pub fn lags(&self) -> Vec<(NodeId, i64)> {
+        let inner = self.0.lock();
+        let end = inner.replica.log().end;
+        let leader = inner.replica.leader();
+        let followers = leader.into_iter().flat_map(replica::Leader::followers);
+        let lag = |(node, progress): (NodeId, &replica::Progress)| {
+            progress.end.map(|theirs| (node, end.since(theirs).max(0)))
+        };
+        followers.filter_map(lag).collect()
+    }
+
+    /// Whether every replica that could be elected has fetched in `epoch`, and so has truncated the
+    /// records that this leader lacks.
+    pub fn have_candidates_fetched(&self, epoch: LeaderEpoch) -> bool {
+        let inner = self.0.lock();
+        inner.replica.leader().filter(|leader| leader.epoch() == epoch).is_some_and(|leader| {
+            leader.followers().all(|(node, progress)| {
+                progress.end.is_some() || !inner.replicas.is_electable(node)
+            })
+        })
+    }
+
+    /// The replica from which a consumer in `rack` should read at `offset` (KIP-392): the in-sync
+    /// follower in that rack with the longest log. `None` if the leader is in that rack, if no
+    /// follower qualifies, or if this node does not lead.
+    #[must_use]
+    pub fn preferred_read_replica(
+        &self,
+        rack: &str,
+        racks: &BTreeMap<NodeId, String>,
+        offset: Offset,
+    ) -> Option<NodeId> {
+        let inner = self.0.lock();
+        let leader = inner.replica.leader()?;
+        let is_near = |node: NodeId| racks.get(&node).is_some_and(|its| its == rack);
+        if rack.is_empty() || is_near(self.0.node) || offset < inner.replica.log().start {
+            return None;
+        }
+        let near = leader.followers().filter_map(|(node, progress)| {
+            let usable = is_near(node)
+                && leader.isr().contains(&node)
+                && progress.broker_epoch.is_some()
+                && progress.end.is_some_and(|end| end >= offset);
+            usable.then_some((progress.end, Reverse(node)))
+        });
+        near.max().map(|(_, Reverse(node))| node)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::Partition;
 use super::activity::Active;
+use super::key::Key;
 use super::rejected::Rejected;
-use super::serve::Key;
-use super::tiers::ReaderSlot;
+use super::remote::ReaderSlot;
 use purlin_base::env::sync::RwLock;
 use purlin_base::remote_tier::RemoteReader;
 use purlin_base::types::{PartitionIndex, TopicId, TopicPartition};
@@ -130,7 +130,7 @@ impl Table {
     pub fn tick(&self) {
         for partition in self.active() {
             partition.tick();
-            partition.rest(&self.active);
+            partition.deactivate_if_quiet(&self.active);
         }
     }
 

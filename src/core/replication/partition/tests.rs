@@ -152,7 +152,7 @@ impl Fixture {
 
     /// Deletes as a node does, once the metadata has decided what the leader asked for.
     fn delete_records(&self, upto: i64) -> Result<Offset, Error> {
-        let (log_start, _) = self.partition.deletion(Offset(upto))?;
+        let (log_start, _) = self.partition.history().check_deletion(Offset(upto))?;
         self.partition.history().set_bounds(LogBounds { log_start, ..LogBounds::default() });
         self.partition.history().adopt_log_start();
         Ok(log_start)
@@ -163,7 +163,7 @@ impl Fixture {
     }
 
     fn read(&self, offset: i64) -> Result<ReadResult, Error> {
-        self.partition.read(request(offset))
+        self.partition.reads().read(request(offset))
     }
 
     fn offsets(&self) -> Offsets {
@@ -217,7 +217,7 @@ async fn an_append_is_committed_by_its_flush_and_then_readable() {
     }
     let response = fixture.read(0).expect("reads");
     assert_eq!(response.high_watermark, Offset(2));
-    let bytes = fixture.partition.load(response.records).await.expect("loads");
+    let bytes = fixture.partition.reads().load(response.records).await.expect("loads");
     let headers: Vec<_> = BatchIter::new(&bytes).map(|b| b.expect("whole").0).collect();
     assert_eq!(headers.len(), 1);
     assert_eq!(headers[0].leader_epoch, LeaderEpoch(3));
@@ -344,7 +344,7 @@ async fn trap_05_position_an_offset_inside_a_batch_returns_the_whole_batch() {
     fixture.flusher.flush_waiting();
     for offset in 0..3 {
         let response = fixture.read(offset).expect("reads");
-        let bytes = fixture.partition.load(response.records).await.expect("loads");
+        let bytes = fixture.partition.reads().load(response.records).await.expect("loads");
         let (header, _) = BatchIter::new(&bytes).next().expect("one").expect("whole");
         assert_eq!((header.base_offset, header.last_offset()), (Offset(0), Offset(2)));
     }
@@ -357,12 +357,12 @@ async fn trap_05_size_the_first_batch_comes_whole_and_later_ones_only_if_they_fi
     fixture.append(Acks::Leader, &["b"]).expect("appended");
     fixture.flusher.flush_waiting();
     let small = ReadRequest { bytes_max: 1, ..request(0) };
-    let response = fixture.partition.read(small).expect("reads");
-    let bytes = fixture.partition.load(response.records).await.expect("loads");
+    let response = fixture.partition.reads().read(small).expect("reads");
+    let bytes = fixture.partition.reads().load(response.records).await.expect("loads");
     assert_eq!(BatchIter::new(&bytes).count(), 1);
     let stingy = ReadRequest { at_least_one: false, ..small };
-    let response = fixture.partition.read(stingy).expect("reads");
-    assert!(fixture.partition.load(response.records).await.expect("loads").is_empty());
+    let response = fixture.partition.reads().read(stingy).expect("reads");
+    assert!(fixture.partition.reads().load(response.records).await.expect("loads").is_empty());
 }
 
 #[tokio::test]
@@ -370,17 +370,18 @@ async fn trap_05_epochs_older_is_fenced_and_newer_is_unknown() {
     let fixture = Fixture::led();
     let requested = |epoch| {
         let current_leader_epoch = LeaderEpoch(epoch);
-        fixture.partition.read(ReadRequest { current_leader_epoch, ..request(0) })
+        fixture.partition.reads().read(ReadRequest { current_leader_epoch, ..request(0) })
     };
     assert!(matches!(requested(2), Err(Error::FencedEpoch)));
     assert!(matches!(requested(4), Err(Error::UnknownEpoch)));
     requested(3).expect("the current epoch");
     requested(-1).expect("no check");
-    let end = |requested| fixture.partition.epoch_end_offset(NO_CHECK, LeaderEpoch(requested));
+    let end =
+        |requested| fixture.partition.lookups().epoch_end_offset(NO_CHECK, LeaderEpoch(requested));
     fixture.append(Acks::Leader, &["a", "b"]).expect("appended");
     assert_eq!(end(3).expect("known"), (LeaderEpoch(3), Offset(2)));
     assert_eq!(end(9).expect("answered"), (LeaderEpoch::NONE, Offset::NONE));
-    let fenced = fixture.partition.epoch_end_offset(LeaderEpoch(2), LeaderEpoch(2));
+    let fenced = fixture.partition.lookups().epoch_end_offset(LeaderEpoch(2), LeaderEpoch(2));
     assert!(matches!(fenced, Err(Error::FencedEpoch)));
 }
 
@@ -432,10 +433,11 @@ async fn trap_05_read_committed_stops_at_the_last_stable_offset_and_lists_what_w
     fixture.flusher.flush_waiting();
     let committed = |offset| {
         let isolation = Isolation::ReadCommitted;
-        fixture.partition.read(ReadRequest { isolation, ..request(offset) }).expect("reads")
+        fixture.partition.reads().read(ReadRequest { isolation, ..request(offset) }).expect("reads")
     };
     let latest = async |isolation| {
-        let listed = fixture.partition.list_offset(OffsetSpec::Latest, isolation, NO_CHECK).await;
+        let listed =
+            fixture.partition.lookups().list_offset(OffsetSpec::Latest, isolation, NO_CHECK).await;
         listed.expect("listed").offset
     };
     let response = committed(0);
@@ -466,13 +468,13 @@ async fn whoever_reads_old_records_in_order_finds_the_next_piece_read() {
     let partition = &after.partition;
     let bytes_max = batch(None, &["a"]).len();
     let plan = |offset: i64, bytes_max: usize| {
-        let response = partition.read(ReadRequest { bytes_max, ..request(offset) });
+        let response = partition.reads().read(ReadRequest { bytes_max, ..request(offset) });
         match response.expect("planned").records {
             Records::Cold(plan) => plan,
             ready => panic!("{offset} is not on the disk alone: {ready:?}"),
         }
     };
-    let load = |offset| partition.load(Records::Cold(plan(offset, bytes_max)));
+    let load = |offset| partition.reads().load(Records::Cold(plan(offset, bytes_max)));
 
     load(0).await.expect("loads");
     assert!(partition.ahead.take(&plan(1, bytes_max)).await.is_none(), "one read is no habit");
@@ -499,16 +501,16 @@ async fn scenario_28_a_flipped_bit_is_found_on_read_and_never_served() {
     after.lead(4);
     after.flusher.flush_waiting();
     let first = after.read(0).expect("planned");
-    let loaded = after.partition.load(first.records).await;
+    let loaded = after.partition.reads().load(first.records).await;
     if let Ok(bytes) = &loaded {
         assert_eq!(BatchIter::new(bytes).count(), 1, "nothing from the damage on");
     }
     let corrupted = after.read(1).expect("planned");
-    let loaded = after.partition.load(corrupted.records).await;
+    let loaded = after.partition.reads().load(corrupted.records).await;
     assert!(matches!(loaded, Err(Error::Corrupt(_))), "{loaded:?}");
     // The corruption is one batch's: others are served, and writes go on.
     let third = after.read(2).expect("planned");
-    assert!(!after.partition.load(third.records).await.expect("loads").is_empty());
+    assert!(!after.partition.reads().load(third.records).await.expect("loads").is_empty());
     after.append(Acks::All, &["d"]).expect("appended");
 }
 
@@ -517,7 +519,11 @@ async fn trap_06_special_positions_of_an_empty_and_of_a_filled_log() {
     let fixture = Fixture::led();
     let listed = async |spec| {
         let partition = &fixture.partition;
-        partition.list_offset(spec, Isolation::ReadUncommitted, NO_CHECK).await.expect("listed")
+        partition
+            .lookups()
+            .list_offset(spec, Isolation::ReadUncommitted, NO_CHECK)
+            .await
+            .expect("listed")
     };
     // An empty log: earliest and latest are the start, never -1.
     for spec in [OffsetSpec::Earliest, OffsetSpec::Latest, OffsetSpec::EarliestLocal] {
@@ -556,7 +562,11 @@ async fn trap_06_epoch_the_epoch_is_that_of_the_returned_offset() {
     fixture.flusher.flush_waiting();
     let listed = async |spec| {
         let partition = &fixture.partition;
-        partition.list_offset(spec, Isolation::ReadUncommitted, NO_CHECK).await.expect("listed")
+        partition
+            .lookups()
+            .list_offset(spec, Isolation::ReadUncommitted, NO_CHECK)
+            .await
+            .expect("listed")
     };
     assert_eq!(listed(OffsetSpec::Earliest).await.leader_epoch, LeaderEpoch(3));
     assert_eq!(listed(OffsetSpec::Timestamp(NOW)).await.leader_epoch, LeaderEpoch(3));
@@ -571,12 +581,14 @@ async fn trap_06_linear_a_new_leader_gives_no_position_below_the_start_of_its_ep
     fixture.lead(4);
     let latest = fixture
         .partition
+        .lookups()
         .list_offset(OffsetSpec::Latest, Isolation::ReadCommitted, LeaderEpoch(4))
         .await;
     assert!(matches!(latest, Err(Error::OffsetNotAvailable)), "{latest:?}");
     fixture.flusher.flush_waiting();
     let latest = fixture
         .partition
+        .lookups()
         .list_offset(OffsetSpec::Latest, Isolation::ReadCommitted, LeaderEpoch(4))
         .await;
     assert_eq!(latest.expect("known now").offset, Offset(1));
@@ -713,16 +725,20 @@ fn before_a_log_is_cut_the_checkpoint_promises_less() {
     };
     assert_eq!(promised(), Offset(3));
     fixture.follow(2, 5);
-    let position = fixture.partition.fetch_position().expect("follows");
+    let position = fixture.partition.following().fetch_position().expect("follows");
     let response = || {
         let response = LeaderResponse::Diverging {
             epoch: LeaderEpoch(3),
             end: Offset(1),
             log_start: Offset::ZERO,
         };
-        let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, response);
-        assert!(matches!(took, Ok(Took::Truncated)), "{took:?}");
-        fixture.partition.fetch_position().expect("follows").end
+        let applied = fixture.partition.following().append_from_leader(
+            LeaderEpoch(5),
+            position.end,
+            response,
+        );
+        assert!(matches!(applied, Ok(Applied::Truncated)), "{applied:?}");
+        fixture.partition.following().fetch_position().expect("follows").end
     };
     assert_eq!(response(), Offset(3), "not yet");
     assert_eq!(promised(), Offset(1));
@@ -736,7 +752,7 @@ fn a_violated_assertion_acknowledges_nothing_and_takes_the_replica_offline() {
     fixture.append(Acks::All, &["not flushed"]).expect("appended");
     fixture.partition.change(|inner| inner.step(Input::Flushed { upto: Offset(1) }));
     let failure = fixture.partition.failure().expect("stopped");
-    assert!(failure.starts_with("assertion failed") && !fixture.partition.can_reopen());
+    assert!(failure.starts_with("assertion failed") && !fixture.partition.health().can_reopen());
     assert_eq!(*fixture.heard.0.lock().expect("not poisoned"), [failure]);
     assert!(matches!(fixture.append(Acks::All, &["more"]), Err(Error::Storage(_))));
 }

@@ -7,73 +7,31 @@
 //! - No request to the bucket is awaited under the lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
 
-use super::history::History;
+use super::history::Evicted;
 use super::{
     DeferredActions, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest,
     ReadResult, Records,
 };
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
-use purlin_base::env::sync::Mutex;
-use purlin_base::remote_tier::{self, Batches, Miss, RemoteReader, TierRef, settled};
+use purlin_base::remote_tier::{self, Batches, Miss, TierRef, settled};
 use purlin_base::types::point::Snapshot;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_storage::Log;
 use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
 
 /// The most blocks without records that one read skips.
 const EMPTY_BLOCKS_MAX: usize = 8;
 
-/// Holds a node's reader. It is empty at first, because partitions open before tiering starts.
-pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
-
-/// A partition's access to the remote tier.
-#[derive(Debug, Default)]
-pub struct Tiers {
-    pub(super) remote: OnceLock<Arc<ReaderSlot>>,
-    fault: Mutex<Option<Box<Fault>>>,
-}
-
-/// The last failed read.
-#[derive(Debug)]
-struct Fault {
-    offset: Offset,
-    error: remote_tier::Error,
-}
-
-/// The offsets that only the bucket has.
-pub(super) struct Evicted {
-    pointer: Pointer,
-    offsets: Range<Offset>,
-    max_timestamp: TimestampMs,
-}
-
 /// Checks the replica's role and the offset for one kind of read.
 pub(super) type Admit = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
-
-impl From<remote_tier::Error> for Error {
-    fn from(error: remote_tier::Error) -> Self {
-        match error {
-            remote_tier::Error::Unavailable(cause) => Self::Storage(cause),
-            lost => Self::Corrupt(lost.to_string()),
-        }
-    }
-}
 
 impl remote_tier::Wake for Partition {
     fn wake(&self) {
         self.finish(DeferredActions { wake: true, ..DeferredActions::default() });
-    }
-}
-
-impl Inner {
-    /// The first offset of both tiers.
-    pub(super) fn log_start(&self, log: &Log) -> Offset {
-        self.history.start_below(log.log_start_offset())
     }
 }
 
@@ -124,7 +82,7 @@ impl TieredLog<'_> {
         self.0.tiers.reader().ok()?.missing_bytes(self.at(evicted.pointer), offset)
     }
 
-    /// As [`Partition::read`], but waits for the download of remote records.
+    /// As [`Reads::read`](super::Reads::read), but waits for the download of remote records.
     pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadResult, Error> {
         settled(|| match self.read_tiers(Inner::admit_led, request, Audience::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
@@ -148,7 +106,7 @@ impl TieredLog<'_> {
     /// The first batches of a range from the restore point's snapshot. It is not used below the
     /// compaction horizon, where it could bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
-        let (epoch, prefix, Snapshot { pointer, .. }) = self.0.point.snapshot()?;
+        let (epoch, prefix, Snapshot { pointer, .. }) = self.0.restore_point.snapshot()?;
         let first = self.0.history().horizon()?.offset.max(pointer.first.0);
         (epoch == self.0.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
@@ -171,17 +129,15 @@ impl TieredLog<'_> {
             let Some(evicted) =
                 inner.history.evicted(log).filter(|evicted| request.offset < evicted.offsets.end)
             else {
-                let mut response = inner.read(log, request, audience)?;
+                let mut response = inner.visible(log).read(request, audience)?;
                 if let Some(batch) = without_records.filter(|_| response.records.is_empty()) {
                     response.records = Records::Ready(batch);
                 }
                 return Ok((response, None));
             };
-            let mut response = inner.read(
-                log,
-                ReadRequest { offset: log.log_end_offset(), ..request },
-                audience,
-            )?;
+            let mut response = inner
+                .visible(log)
+                .read(ReadRequest { offset: log.log_end_offset(), ..request }, audience)?;
             drop(inner);
             if request.bytes_max == 0 && !request.at_least_one {
                 return Ok((response, None));
@@ -272,8 +228,7 @@ impl TieredLog<'_> {
 
     /// Records a failed remote read, which health reports until that offset can be read.
     pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
-        let fault = Fault { offset, error: error.clone() };
-        if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {
+        if self.0.tiers.set_fault(offset, error.clone()) {
             // This wakes the leader's task, which repeats the read.
             self.0.watchers.wake_all();
             purlin_base::error!(partition = %self.0.name, %offset, %error, "cannot read from the bucket");
@@ -284,7 +239,7 @@ impl TieredLog<'_> {
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
     pub async fn probe_reads(self) {
         if let Some(Evicted { pointer, offsets, .. }) =
-            self.evicted().filter(|_| self.0.tiers.fault.lock().is_none())
+            self.evicted().filter(|_| self.0.tiers.fault_offset().is_none())
             && let Ok(reader) = self.0.tiers.reader()
             && let Some(error) = reader.probe(self.at(pointer)).await
         {
@@ -294,7 +249,7 @@ impl TieredLog<'_> {
 
     /// Repeats the last failed read, so that health recovers without a client.
     pub fn retry_unreadable(self) {
-        let Some(offset) = self.0.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
+        let Some(offset) = self.0.tiers.fault_offset() else {
             return;
         };
         if let Some(evicted) = self.evicted().filter(|evicted| evicted.offsets.contains(&offset))
@@ -304,41 +259,13 @@ impl TieredLog<'_> {
         }
         self.0.tiers.clear_fault(offset..offset.next());
     }
-}
 
-impl History {
-    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
-        let bounds = self.bounds();
-        let tier = bounds.tier?;
-        let offsets = self.start_below(log.log_start_offset())..log.log_start_offset();
-        let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
-        // An unclean election moves the local start before the metadata does.
-        let is_decided = offsets.end <= bounds.log_start;
-        let max_timestamp =
-            if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
-        Some(Evicted { pointer, offsets, max_timestamp })
-    }
-}
-
-impl Tiers {
-    fn reader(&self) -> Result<&dyn RemoteReader, remote_tier::Error> {
-        let reader = self.remote.get().and_then(|slot| slot.get());
-        Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
-    }
-
-    /// Fails if the last download of `offset` did, even while it is being repeated.
-    pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
-        let fault = self.fault.lock();
-        let known = fault.as_ref().filter(|fault| fault.offset == offset);
-        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
-    }
-
-    /// Why remote records could not be read, unless they were read or deleted since.
-    pub fn unreadable(&self) -> Option<String> {
-        self.fault.lock().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
-    }
-
-    fn clear_fault(&self, read: Range<Offset>) {
-        self.fault.lock().take_if(|fault| read.contains(&fault.offset));
+    /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.
+    pub fn max_timestamp_below(self, offset: Offset) -> Option<TimestampMs> {
+        let inner = self.0.lock();
+        let is_whole = |log: &&Log| {
+            log.corrupt_from().is_none() && log.log_start_offset() <= inner.history.log_start()
+        };
+        inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
     }
 }

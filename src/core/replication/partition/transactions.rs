@@ -47,7 +47,7 @@ pub struct TxnGuard {
     log_end: Offset,
     is_open: bool,
     trusts_opening: bool,
-    /// Set once the write has passed [`Partition::screen`].
+    /// Set once the write has passed [`Transactions::screen`].
     sender: Option<Sender>,
 }
 
@@ -69,16 +69,28 @@ impl TxnGuard {
     }
 }
 
+/// The transactional writes and markers of a leader.
+#[derive(Debug, Clone, Copy)]
+pub struct Transactions<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the transactional writes and markers of a leader.
+    #[must_use]
+    pub fn transactions(&self) -> Transactions<'_> {
+        Transactions(self)
+    }
+}
+
+impl Transactions<'_> {
     /// Begins a transactional write. In transaction version 2, each transaction has an epoch of its
     /// own, and a producer that is new here must start at sequence 0.
-    pub fn guard_transaction(
+    pub fn guard(
         &self,
         (id, epoch): (ProducerId, ProducerEpoch),
         sequence: Option<Sequence>,
         is_version_2: bool,
     ) -> Result<TxnGuard, Error> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.check_leader(LeaderEpoch::NONE)?;
         let leader_epoch = inner.replica.leader_epoch();
         let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
@@ -113,7 +125,7 @@ impl Partition {
         if guard.is_version_2 && guard.sequence.is_some() {
             return Ok(());
         }
-        let inner = &mut *self.lock();
+        let inner = &mut *self.0.lock();
         // If the guard is broken, the append fails and reports why.
         let is_unended = inner.check_unended(guard).is_ok();
         let Some(log) = inner.log.as_ref().filter(|_| is_unended) else { return Ok(()) };
@@ -141,13 +153,14 @@ impl Partition {
         };
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);
-        let result = inner.writers.check((id, epoch), write, past, differs, self.monotonic_ms());
+        let result =
+            inner.writers.check((id, epoch), write, past, differs, self.0.clock.monotonic_ms());
         result.inspect_err(|why| connection.reject(*why))
     }
 
     /// Whether the guarded write may still be appended.
-    pub fn check_transaction(&self, guard: &TxnGuard) -> Result<(), Error> {
-        self.lock().check_guard(guard)
+    pub fn check(&self, guard: &TxnGuard) -> Result<(), Error> {
+        self.0.lock().check_guard(guard)
     }
 
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
@@ -160,8 +173,8 @@ impl Partition {
     ) -> Result<Appended, Error> {
         // The marker gets the earliest possible time. One in the future would hold up retention,
         // whereas an early one expires no record.
-        let batch = marker.to_batch(self.clock.earliest());
-        self.append_with(batch, Origin::Coordinator, |inner, batch| {
+        let batch = marker.to_batch(self.0.clock.earliest());
+        self.0.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.led_log(epoch)?;
             if !is_current(inner.replica.leader_epoch()) {
                 return Err(Error::FencedEpoch);
@@ -179,9 +192,13 @@ impl Partition {
                 if !marker.commit {
                     let producer = (marker.producer_id, marker.producer_epoch);
                     let moment = Moment::now();
-                    inner.writers.note_abort(producer, moment, self.monotonic_ms());
+                    inner.writers.note_abort(producer, moment, self.0.clock.monotonic_ms());
                     if !was_open {
-                        inner.writers.note_missing_write(producer, moment, self.monotonic_ms());
+                        inner.writers.note_missing_write(
+                            producer,
+                            moment,
+                            self.0.clock.monotonic_ms(),
+                        );
                     }
                 }
             }
@@ -191,10 +208,10 @@ impl Partition {
 
     /// The producer and first offset of each transaction that has been open for longer than
     /// `age_ms`. Empty on a follower.
-    pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
-        let inner = self.lock();
+    pub fn older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
+        let inner = self.0.lock();
         let log = inner.led_log(LeaderEpoch::NONE);
-        log.map(|log| log.producer_state().transactions_older_than(self.clock.earliest(), age_ms))
+        log.map(|log| log.producer_state().transactions_older_than(self.0.clock.earliest(), age_ms))
             .unwrap_or_default()
     }
 }

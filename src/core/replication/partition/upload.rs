@@ -1,12 +1,13 @@
 //! The reads of a leader's log for uploads to the remote tier. Each is tied to one leader epoch,
 //! and may wait for the disk.
 
-use super::{Error, Partition};
+use super::{CompactionPause, Error, Partition};
 use bytes::Bytes;
 use purlin_base::remote_tier::Aborted;
 use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::point::OffsetSnapshot;
 use purlin_base::types::tier::{Retention, TierConfig};
-use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::{Log, Position, Queueing};
 use std::ops::Range;
 
@@ -67,7 +68,7 @@ impl Uploads<'_> {
     }
 
     /// The first local offset from `from` on, and the bytes from there to the log end.
-    pub fn local_rest(&self, from: Offset) -> Result<(Offset, u64), Error> {
+    pub fn local_tail(&self, from: Offset) -> Result<(Offset, u64), Error> {
         let inner = self.partition.lock();
         let log = inner.led_log(self.epoch)?;
         let from = from.max(log.log_start_offset());
@@ -102,19 +103,29 @@ impl Uploads<'_> {
         });
         Ok(found.collect())
     }
+
+    /// The leader's current offsets, for a restore point.
+    pub fn snapshot_offsets(
+        &self,
+        pauses_compaction: bool,
+    ) -> Result<(OffsetSnapshot, Option<CompactionPause>), Error> {
+        let inner = self.partition.lock();
+        let log = inner.led_log(self.epoch)?;
+        if !inner.replica.knows_high_watermark() {
+            return Err(Error::OffsetNotAvailable);
+        }
+        let start = inner.visible(log).log_start();
+        let end = inner.replica.high_watermark();
+        let offsets = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
+        // The pause is set under the log's lock, so a round that misses it has read an earlier
+        // stable offset.
+        let pause = pauses_compaction.then(|| self.partition.restore_point.pause_compaction());
+        Ok((offsets, pause))
+    }
 }
 
 impl Partition {
     pub fn uploads(&self, epoch: LeaderEpoch) -> Uploads<'_> {
         Uploads { partition: self, epoch }
-    }
-
-    /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.
-    pub fn max_timestamp_below(&self, offset: Offset) -> Option<TimestampMs> {
-        let inner = self.lock();
-        let is_whole = |log: &&Log| {
-            log.corrupt_from().is_none() && log.log_start_offset() <= inner.history.log_start()
-        };
-        inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
     }
 }

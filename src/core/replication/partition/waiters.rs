@@ -1,9 +1,8 @@
 //! The requests that wait for a partition: produces wait for the high watermark, and fetches for
 //! changes.
 
+use super::Error;
 use super::serve::{Index, Ready, Update};
-use super::{Error, Partition};
-use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
@@ -11,7 +10,7 @@ use purlin_base::types::Offset;
 use slab::Slab;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
@@ -188,13 +187,13 @@ impl<T> Listeners<T> {
         Self(Mutex::default())
     }
 
-    fn add(&self, listener: T, count_max: usize) -> Option<usize> {
+    pub(super) fn add(&self, listener: T, count_max: usize) -> Option<usize> {
         // A panic under this lock leaves the list whole: it only inserts, removes and walks.
         let mut listeners = self.0.lock();
         (listeners.len() < count_max).then(|| listeners.insert(listener))
     }
 
-    fn remove(&self, id: usize) {
+    pub(super) fn remove(&self, id: usize) {
         let mut listeners = self.0.lock();
         listeners.remove(id);
         // A walk also visits the slots that a burst has left vacant.
@@ -213,22 +212,6 @@ impl Watchers {
     }
 }
 
-/// A watch on a partition; ends when dropped.
-#[derive(Debug)]
-pub struct WatchGuard {
-    partition: Weak<Partition>,
-    id: usize,
-    remove: fn(&Partition, usize),
-}
-
-impl Drop for WatchGuard {
-    fn drop(&mut self) {
-        if let Some(partition) = self.partition.upgrade() {
-            (self.remove)(&partition, self.id);
-        }
-    }
-}
-
 impl Sessions {
     /// Notifies every session of news, which is sent `at_once` or along with other news. Without an
     /// `update`, the sessions have to read it from the partition.
@@ -236,26 +219,5 @@ impl Sessions {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());
         }
-    }
-}
-
-impl Partition {
-    /// Calls `wake` (`notify_one`) whenever the high watermark or the log start moves, or the
-    /// leadership changes, until the guard is dropped. `None` when too many watch already: poll
-    /// instead.
-    #[must_use]
-    pub fn watch(&self, wake: Arc<Notify>) -> Option<WatchGuard> {
-        let id = self.watchers.add(wake, WATCHERS_PER_PARTITION_MAX)?;
-        let remove = |partition: &Self, id| partition.watchers.remove(id);
-        Some(WatchGuard { partition: self.myself.clone(), id, remove })
-    }
-
-    /// Puts the partition into `ready` whenever it has news for followers, until the guard is
-    /// dropped.
-    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> WatchGuard {
-        // The list needs no limit, because sessions are bounded and each has one entry.
-        let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");
-        let remove = |partition: &Self, id| partition.sessions.remove(id);
-        WatchGuard { partition: self.myself.clone(), id, remove }
     }
 }

@@ -34,7 +34,7 @@ pub enum Input {
         epoch: LeaderEpoch,
     },
     /// The metadata says that nobody leads, or that this node is no replica any more.
-    Stand {
+    BecomeIdle {
         /// The epoch in which that was decided.
         epoch: LeaderEpoch,
     },

@@ -253,7 +253,7 @@ pub(super) fn lead(
 }
 
 /// A follower fetched or reported a flush.
-pub(super) fn heard(
+pub(super) fn on_follower_report(
     state: &mut State,
     follower: NodeId,
     leader_epoch: LeaderEpoch,
@@ -265,7 +265,8 @@ pub(super) fn heard(
     }
 }
 
-/// As [`heard`], but leaves the high watermark to the caller. Returns whether the report counts.
+/// As [`on_follower_report`], but leaves the high watermark to the caller. Returns whether the
+/// report counts.
 pub(super) fn count(
     state: &mut State,
     follower: NodeId,

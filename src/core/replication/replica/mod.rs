@@ -13,7 +13,7 @@
 //!                        ▼
 //!        ┌─── Lead ──── Idle ─── Follow ───┐
 //!        │               ▲                 │
-//!        ▼               │ Stand           ▼
+//!        ▼               │ BecomeIdle      ▼
 //!   ┌────────┐ ──────────┴────────── ┌──────────┐
 //!   │ Leader │ ────── Follow ──────► │ Follower │
 //!   └────────┘ ◄────── Lead ──────── └──────────┘
@@ -70,7 +70,7 @@ pub use follower::Follower;
 pub use input::{FetchReply, Input};
 pub use isr::IsrProposal;
 pub use leader::{Leader, Progress};
-pub(crate) use seal::{Drain, Handover, Intake};
+pub(crate) use seal::{Drain, HandoverState, WriteAdmission};
 pub use watermark::unrecorded;
 
 use markers::{Counting, Markers};
@@ -280,6 +280,12 @@ impl State {
     fn isr_needed(&self, leader: &Leader) -> usize {
         self.settings.min_insync_replicas.min(leader.replica_count()).max(1)
     }
+
+    /// The current leader epoch, if the log is known to be a prefix of that leader's.
+    pub(crate) fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+        let agrees = self.leader().is_some() || self.follower().is_some_and(Follower::is_matched);
+        agrees.then(|| self.leader_epoch())
+    }
 }
 
 /// Applies one input, and returns its effects. Every input is valid in every state, because
@@ -313,7 +319,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
             retained::review(state, None, effects);
         }
         Input::Follow { leader, epoch } => follower::follow(state, leader, epoch, effects),
-        Input::Stand { epoch } => {
+        Input::BecomeIdle { epoch } => {
             if epoch >= state.leader_epoch() {
                 lose_leadership(state, Role::Idle { epoch }, effects);
             }
@@ -338,11 +344,11 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::StartRaised { start } => watermark::raise_start(state, start, effects),
         Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms } => {
             let report = leader::Report { broker_epoch, end, flushed, now_ms, fetch: true };
-            leader::heard(state, follower, leader_epoch, report, effects);
+            leader::on_follower_report(state, follower, leader_epoch, report, effects);
         }
         Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms } => {
             let report = leader::Report { broker_epoch, end, flushed, now_ms, fetch: false };
-            leader::heard(state, follower, leader_epoch, report, effects);
+            leader::on_follower_report(state, follower, leader_epoch, report, effects);
         }
         Input::FetchResponded { leader_epoch, fetch_offset, reply } => {
             follower::on_response(state, leader_epoch, fetch_offset, reply, effects);

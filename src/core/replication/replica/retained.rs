@@ -56,7 +56,7 @@ pub(super) fn review(state: &mut State, tick_ms: Option<i64>, effects: &mut Vec<
 
 #[cfg(test)]
 mod tests {
-    use super::super::seal::{Drain, Handover, Intake};
+    use super::super::seal::{Drain, HandoverState, WriteAdmission};
     use super::super::{Input, LogView, Settings, step};
     use super::*;
     use purlin_base::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
@@ -121,12 +121,12 @@ mod tests {
     #[test]
     fn a_retained_replica_collects_the_last_records_without_a_pause_of_writes() {
         let state = retaining(2, true);
-        let mut handover = Handover::default();
+        let mut handover = HandoverState::default();
         assert_eq!(
             handover.collect(&state, LeaderEpoch(0), (TWO, BrokerEpoch(1)), 0),
             Drain::Pending
         );
-        assert_eq!(handover.intake(&state, || 0), Intake::CommitFirst);
+        assert_eq!(handover.write_admission(&state, || 0), WriteAdmission::CommitFirst);
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
         for (two_runs, awaited) in [(true, vec![(TWO, 2)]), (false, Vec::new())] {
             let mut state = retaining(3, two_runs);
             step(&mut state, Input::Appended { end: Offset(1) });
-            let mut handover = Handover::default();
+            let mut handover = HandoverState::default();
             handover.set_in_minority(true);
             assert_eq!(handover.stop(&state, 0), Some(awaited));
         }

@@ -29,7 +29,7 @@ const _: () = assert!(PAUSE_MS < RETRY_MS && 3 * RETRY_MS <= SEAL_MS);
 
 /// How a leader treats a client's write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Intake {
+pub enum WriteAdmission {
     /// It is acknowledged as the producer asked.
     Open,
     /// It is refused, and belongs to the next leader.
@@ -54,7 +54,7 @@ pub type Acknowledged = (LeaderEpoch, Offset);
 
 /// The planned changes of leader that one replica knows of.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Handover {
+pub struct HandoverState {
     /// The log end that a successor must reach to count as close.
     target: Option<Position>,
     seal: Option<Position>,
@@ -107,7 +107,7 @@ struct Closure {
     until_ms: i64,
 }
 
-impl Handover {
+impl HandoverState {
     /// Refuses writes for `span_ms`. Returns the log end at which the refusals began.
     pub(crate) fn close(&mut self, state: &State, now_ms: i64, span_ms: u32) -> Offset {
         let epoch = state.leader_epoch();
@@ -177,8 +177,8 @@ impl Handover {
             };
             // No other leader would take the writes of a pause while this one can commit without
             // the collector, so the seal begins after that.
-            let goes_on = state.has_enough_replicas() && !leader.waits_for(node);
-            let at_ms = if goes_on { now_ms - PAUSE_MS } else { now_ms };
+            let can_commit = state.has_enough_replicas() && !leader.waits_for(node);
+            let at_ms = if can_commit { now_ms - PAUSE_MS } else { now_ms };
             let new = Position { epoch, end: state.log.end, at_ms };
             let seal = known.as_ref().filter(is_retry).map_or(new, |known| known.seal);
             let current = known.filter(|known| now_ms - known.seal.at_ms < SEAL_MS);
@@ -248,25 +248,25 @@ impl Handover {
 
     /// Decides how a write is treated now. Every write calls this, so it reads the clock only under
     /// a seal or closure.
-    pub fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
+    pub fn write_admission(&self, state: &State, now_ms: impl Fn() -> i64) -> WriteAdmission {
         if self.closure.is_some_and(|closure| now_ms() < closure.until_ms) {
-            return Intake::Paused;
+            return WriteAdmission::Paused;
         }
         let collection = self.collection.as_ref().filter(|collection| !collection.is_over(state));
         let seals = self.seal.into_iter().chain(collection.map(|collection| collection.seal));
         let seal =
             seals.filter(|seal| seal.epoch == state.leader_epoch()).max_by_key(|seal| seal.at_ms);
         match seal.map(|seal| now_ms() - seal.at_ms) {
-            Some(..PAUSE_MS) => Intake::Paused,
+            Some(..PAUSE_MS) => WriteAdmission::Paused,
             Some(PAUSE_MS..SEAL_MS) if !Mutant::SealEndsWithPause.is_active() => {
-                Intake::CommitFirst
+                WriteAdmission::CommitFirst
             }
             _ if (self.is_stopping || self.is_in_minority)
                 && !Mutant::StoppingLeaderAcknowledges.is_active() =>
             {
-                Intake::CommitFirst
+                WriteAdmission::CommitFirst
             }
-            _ => Intake::Open,
+            _ => WriteAdmission::Open,
         }
     }
 

@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 
 /// Something that a leader's commit waits for.
 #[derive(Debug, Clone, Copy)]
-pub enum News {
+pub enum CommitInput {
     /// The leader's own log is on disk below this offset.
     Flushed(Offset),
     /// As [`super::Input::Fetched`], but not validated yet.
@@ -87,7 +87,7 @@ impl Tally {
     }
 
     /// Holds `news` if it can wait for the next step.
-    pub fn hold(&mut self, news: News) -> Tallied {
+    pub fn hold(&mut self, news: CommitInput) -> Tallied {
         let Some((member_index, position)) = self.admit(news) else { return Tallied::Irregular };
         let is_ahead = |at: Option<usize>, known: Position| {
             let Position { end, flushed } = if at == member_index { position } else { known };
@@ -104,7 +104,7 @@ impl Tally {
     }
 
     /// Takes `news` whether it can wait or not. Returns false if it is irregular.
-    pub fn add(&mut self, news: News) -> bool {
+    pub fn add(&mut self, news: CommitInput) -> bool {
         self.admit(news)
             .map(|(member_index, position)| self.note(news, member_index, position))
             .is_some()
@@ -124,13 +124,13 @@ impl Tally {
 
     /// The index of the member that `news` is about (`None` for the leader), and its new position.
     /// Returns `None` if the news needs the general path.
-    fn admit(&self, news: News) -> Option<(Option<usize>, Position)> {
+    fn admit(&self, news: CommitInput) -> Option<(Option<usize>, Position)> {
         let (claim, flushed) = match news {
-            News::Flushed(upto) => {
+            CommitInput::Flushed(upto) => {
                 let flushed = self.own.flushed.max(upto).min(self.own.end);
                 return Some((None, Position { flushed, ..self.own }));
             }
-            News::Fetched { claim, flushed, .. } => (claim, flushed),
+            CommitInput::Fetched { claim, flushed, .. } => (claim, flushed),
         };
         let member_index = self.members.iter().position(|member| member.node == claim.follower)?;
         let known = self.members[member_index];
@@ -144,9 +144,9 @@ impl Tally {
         is_regular.then_some((Some(member_index), Position { end: claim.end, flushed }))
     }
 
-    fn note(&mut self, news: News, member_index: Option<usize>, position: Position) {
+    fn note(&mut self, news: CommitInput, member_index: Option<usize>, position: Position) {
         match (news, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
-            (News::Fetched { now_ms, .. }, Some(member)) => {
+            (CommitInput::Fetched { now_ms, .. }, Some(member)) => {
                 (member.position, member.fetched_ms) = (position, Some(now_ms));
             }
             _ => self.own = position,
@@ -259,7 +259,7 @@ mod tests {
                 end: Offset(i64::from(n / 48)),
             };
             let mut tally = Tally::of(&state).expect("in sync");
-            if tally.add(News::Fetched { claim, flushed: claim.end, now_ms }) {
+            if tally.add(CommitInput::Fetched { claim, flushed: claim.end, now_ms }) {
                 let validation = state.validate_fetch(&claim, epoch_end(claim.last_epoch));
                 assert_eq!(validation, FetchValidation::Serve, "{claim:?}");
                 taken.push((claim.follower, claim.end.0));

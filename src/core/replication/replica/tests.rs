@@ -561,10 +561,14 @@ fn ahead_of_its_followers() -> Script {
 #[test]
 fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
     let mut script = ahead_of_its_followers();
-    let mut handover = Handover::default();
+    let mut handover = HandoverState::default();
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(0), TWO, 0), Drain::Done);
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(2), TWO, 0), Drain::Pending);
-    assert_eq!(handover.intake(&script.state, || 0), Intake::Open, "other epochs seal nothing");
+    assert_eq!(
+        handover.write_admission(&script.state, || 0),
+        WriteAdmission::Open,
+        "other epochs seal nothing"
+    );
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 0), Drain::Pending);
     script.fetch(TWO, 1, 9, 5);
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 1), Drain::Done);
@@ -574,39 +578,53 @@ fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
     let later = handover.stop(&script.state, seal::SEAL_MS);
     assert_eq!(later, Some(vec![(TWO, 0), (THREE, 0)]), "a stop seals only once");
     script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
-    assert_eq!(handover.intake(&script.state, || 3), Intake::CommitFirst, "it still stops");
+    assert_eq!(
+        handover.write_admission(&script.state, || 3),
+        WriteAdmission::CommitFirst,
+        "it still stops"
+    );
 }
 
 #[test]
 fn the_seal_of_a_collection_ends_when_its_collector_is_back_in_sync() {
     let mut script = ahead_of_its_followers();
-    let mut handover = Handover::default();
-    let intake = |handover: &Handover, script: &Script| handover.intake(&script.state, || 2_000);
+    let mut handover = HandoverState::default();
+    let write_admission = |handover: &HandoverState, script: &Script| {
+        handover.write_admission(&script.state, || 2_000)
+    };
     // The script's registration of this follower is 20.
     let [earlier, current] = [19, 20].map(|epoch| (TWO, BrokerEpoch(epoch)));
     script.lead(1, 2, &[ME, TWO, THREE], &[ME]);
     assert_eq!(handover.collect(&script.state, LeaderEpoch(1), earlier, 0), Drain::Pending);
-    assert_eq!(intake(&handover, &script), Intake::CommitFirst);
+    assert_eq!(write_admission(&handover, &script), WriteAdmission::CommitFirst);
     script.fetch(TWO, 1, 9, 9);
     script.lead(1, 3, &[ME, TWO, THREE], &[ME, TWO]);
-    assert_eq!(intake(&handover, &script), Intake::Open);
+    assert_eq!(write_admission(&handover, &script), WriteAdmission::Open);
 
     script.append(12);
     assert_eq!(handover.collect(&script.state, LeaderEpoch(1), current, 1), Drain::Pending);
     handover.collect(&script.state, LeaderEpoch(1), earlier, 2);
-    assert_eq!(intake(&handover, &script), Intake::CommitFirst, "a late call ends no seal");
+    assert_eq!(
+        write_admission(&handover, &script),
+        WriteAdmission::CommitFirst,
+        "a late call ends no seal"
+    );
 
-    let mut handover = Handover::default();
+    let mut handover = HandoverState::default();
     handover.drain_to(&script.state, LeaderEpoch(1), TWO, 0);
     handover.collect(&script.state, LeaderEpoch(1), earlier, 0);
-    assert_eq!(intake(&handover, &script), Intake::CommitFirst, "a change may rest on that seal");
+    assert_eq!(
+        write_admission(&handover, &script),
+        WriteAdmission::CommitFirst,
+        "a change may rest on that seal"
+    );
 }
 
 #[test]
 fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
     use seal::CLOSE_MS;
     let mut script = ahead_of_its_followers();
-    let mut handover = Handover::default();
+    let mut handover = HandoverState::default();
     let mut approach =
         |script: &Script, now_ms| handover.approach(&script.state, LeaderEpoch(1), TWO, now_ms);
     assert_eq!(approach(&script, 0), Drain::Pending);
@@ -617,26 +635,34 @@ fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
     script.append(30);
     script.fetch(TWO, 1, 20, 20);
     assert_eq!(approach(&script, 6 * CLOSE_MS), Drain::Done, "although writes go on");
-    assert_eq!(handover.intake(&script.state, || 6 * CLOSE_MS), Intake::Open);
+    assert_eq!(handover.write_admission(&script.state, || 6 * CLOSE_MS), WriteAdmission::Open);
 }
 
 #[test]
 fn a_handover_that_does_not_finish_stalls_no_writes() {
     use seal::{PAUSE_MS, RETRY_MS, SEAL_MS};
     let mut script = ahead_of_its_followers();
-    let mut handover = Handover::default();
+    let mut handover = HandoverState::default();
     let drains = [0, RETRY_MS - 1]
         .map(|now_ms| handover.drain_to(&script.state, LeaderEpoch(1), TWO, now_ms));
     assert_eq!(drains, [Drain::Pending, Drain::Pending]);
-    let intakes = [0, PAUSE_MS, SEAL_MS].map(|now_ms| handover.intake(&script.state, || now_ms));
-    assert_eq!(intakes, [Intake::Paused, Intake::CommitFirst, Intake::Open]);
+    let admissions =
+        [0, PAUSE_MS, SEAL_MS].map(|now_ms| handover.write_admission(&script.state, || now_ms));
+    assert_eq!(
+        admissions,
+        [WriteAdmission::Paused, WriteAdmission::CommitFirst, WriteAdmission::Open]
+    );
 
     script.fetch(TWO, 1, 9, 9);
     script.append(12);
     let again = handover.drain_to(&script.state, LeaderEpoch(1), TWO, SEAL_MS);
     assert_eq!(again, Drain::Pending, "the next attempt seals the new end");
     script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
-    assert_eq!(handover.intake(&script.state, || SEAL_MS), Intake::Open, "a new leadership");
+    assert_eq!(
+        handover.write_admission(&script.state, || SEAL_MS),
+        WriteAdmission::Open,
+        "a new leadership"
+    );
 }
 
 /// A hundred records a tick, which `THREE` fetches `behind` records late. Returns the ticks after which a

@@ -4,11 +4,12 @@
 
 use super::Throttle;
 use super::backlog::Backlog;
-use super::flow::{Flow, is_plain};
+use super::flow::{Flow, is_regular_response};
 use super::pairing::Pairing;
 use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
-use crate::partition::follow::FollowerStatus;
-use crate::partition::{FollowError, LeaderResponse, Partition, Took, pipeline};
+use crate::partition::key::Key;
+use crate::partition::position::FollowerStatus;
+use crate::partition::{Applied, FollowError, LeaderResponse, Partition, pipeline};
 use crate::replica::FlushReport;
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -31,9 +32,6 @@ const REPLICA_DISK_FULL_RETRY_MS: i64 = 1_000;
 
 /// Milliseconds that a throttled follower waits before it checks the rate again.
 const THROTTLE_CHECK_MS: i64 = 1_000;
-
-/// A partition by its topic's id.
-pub(super) type Key = (TopicId, PartitionIndex);
 
 /// What a fetcher is made with.
 #[derive(Debug, Clone)]
@@ -164,7 +162,10 @@ impl Core {
             // Once the leader can spare a corrupt replica, its position drops and must be sent
             // again.
             let falls_back = |requested: &FetchPartition| {
-                partition.fetch_position().is_some_and(|position| position.end < requested.end)
+                partition
+                    .following()
+                    .fetch_position()
+                    .is_some_and(|position| position.end < requested.end)
             };
             if slot.requested.as_ref().is_some_and(falls_back) {
                 self.changed.insert(key);
@@ -223,7 +224,7 @@ impl Core {
     pub fn set_broker_epoch(&mut self, broker_epoch: BrokerEpoch) {
         if self.options.broker_epoch != broker_epoch {
             self.options.broker_epoch = broker_epoch;
-            self.begin_anew();
+            self.restart_session();
         }
     }
 
@@ -248,7 +249,7 @@ impl Core {
     /// requests in flight do not carry.
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
         if !self.changed.is_empty() {
-            self.pairing.hurry();
+            self.pairing.shorten_delay();
         }
         self.pairing.advance(now_ms);
         if now_ms < self.rest_until_ms {
@@ -256,12 +257,12 @@ impl Core {
         }
         // The back-off is over, so only the partitions' own deadlines need a wake-up now.
         self.rest_until_ms = 0;
-        self.wake_rested(now_ms);
+        self.end_back_offs(now_ms);
         let (has_capacity, may_report) = self.permissions();
         if !has_capacity && (!may_report || self.changed.is_empty()) {
             return None;
         }
-        let partitions = self.name_changed(now_ms);
+        let partitions = self.changed_positions(now_ms);
         if partitions.is_empty()
             && !(has_capacity && self.slots.values().any(|slot| slot.requested.is_some()))
         {
@@ -312,11 +313,11 @@ impl Core {
         }
         if let Some(error) = response.error {
             purlin_base::debug!(leader = %self.options.leader, %error, "a fetch was refused");
-            self.begin_anew();
+            self.restart_session();
             // A lost session is restarted at once, but repeated losses must not cause a busy loop.
             let gone = matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
             if !gone || self.backoff_ms > 0 {
-                self.rest(now_ms);
+                self.back_off_from_leader(now_ms);
             } else {
                 self.backoff_ms = REPLICA_BACKOFF_MS_MIN;
             }
@@ -325,7 +326,7 @@ impl Core {
         self.session_id = response.session_id;
         if self.session_id == 0 {
             // The leader keeps no session: every request names everything.
-            self.begin_anew();
+            self.restart_session();
         }
         match response.into_partitions() {
             Ok(partitions) => {
@@ -343,8 +344,8 @@ impl Core {
             }
             Err(error) => {
                 purlin_base::warn!(leader = %self.options.leader, %error, "malformed fetch response");
-                self.begin_anew();
-                self.rest(now_ms);
+                self.restart_session();
+                self.back_off_from_leader(now_ms);
             }
         }
     }
@@ -352,8 +353,8 @@ impl Core {
     /// Handles a request that got no response. The leader may or may not have seen it.
     pub fn on_failure(&mut self, now_ms: i64, id: u64) {
         if self.open.remove(&id) == Some(self.generation) {
-            self.begin_anew();
-            self.rest(now_ms);
+            self.restart_session();
+            self.back_off_from_leader(now_ms);
         }
     }
 
@@ -433,7 +434,7 @@ impl Core {
     }
 
     /// Names every partition again, in a new session.
-    fn begin_anew(&mut self) {
+    fn restart_session(&mut self) {
         self.generation += 1;
         // The fetches that wait at the leader must not delay the next session, which ends them.
         if self.has_session() {
@@ -452,12 +453,12 @@ impl Core {
     }
 
     /// Backs off from the leader, for longer after each failure.
-    fn rest(&mut self, now_ms: i64) {
-        self.backoff_ms = grown(self.backoff_ms);
+    fn back_off_from_leader(&mut self, now_ms: i64) {
+        self.backoff_ms = doubled_backoff(self.backoff_ms);
         self.rest_until_ms = now_ms + self.backoff_ms;
     }
 
-    fn wake_rested(&mut self, now_ms: i64) {
+    fn end_back_offs(&mut self, now_ms: i64) {
         while let Some((at_ms, key)) = self.resting.first().copied()
             && at_ms <= now_ms
         {
@@ -473,7 +474,7 @@ impl Core {
 
     /// The fetch positions of the changed partitions. Those that cannot be fetched leave the
     /// session.
-    fn name_changed(&mut self, now_ms: i64) -> Vec<FetchPartition> {
+    fn changed_positions(&mut self, now_ms: i64) -> Vec<FetchPartition> {
         let mut named =
             Vec::with_capacity(self.changed.len().min(REPLICA_PARTITIONS_PER_REQUEST_MAX));
         let throttle = Arc::clone(&self.options.throttle);
@@ -492,17 +493,18 @@ impl Core {
                 slot.throttled_at_ms = Some(now_ms);
                 // The rate may be raised meanwhile.
                 let until_ms = opens_ms.min(now_ms + THROTTLE_CHECK_MS);
-                self.let_rest(key, until_ms);
+                self.back_off_until(key, until_ms);
                 continue;
             }
             match slot.position(key) {
-                Some((position, is_sound)) => {
+                Some((position, is_verified)) => {
                     let is_reported = |report: &FlushReport| report.flushed <= position.flushed;
                     if self.reports.get(&key).is_some_and(is_reported) {
                         self.reports.remove(&key);
                     }
                     let was_requested = slot.requested.replace(position.clone()).is_some();
-                    if !(was_requested && is_sound && slot.flow == Flow::Streaming(position.end)) {
+                    if !(was_requested && is_verified && slot.flow == Flow::Streaming(position.end))
+                    {
                         (slot.requested_in, slot.flow) = (self.next_id, Flow::Requested);
                         // The partition is also listed as forgotten, or the leader would continue
                         // after what it has already sent.
@@ -516,14 +518,14 @@ impl Core {
                 }
                 // The replica is stopped, or does not follow in this epoch yet. New metadata
                 // settles that.
-                None => self.let_rest_longer(key, now_ms),
+                None => self.back_off(key, now_ms),
             }
         }
         named
     }
 
     /// Takes a partition out of the session until `until_ms`.
-    fn let_rest(&mut self, key: Key, until_ms: i64) {
+    fn back_off_until(&mut self, key: Key, until_ms: i64) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
         if slot.requested.take().is_some() {
             self.forgotten.insert(key);
@@ -533,11 +535,11 @@ impl Core {
     }
 
     /// Takes a partition out of the session for its next, doubled back-off.
-    fn let_rest_longer(&mut self, key: Key, now_ms: i64) {
+    fn back_off(&mut self, key: Key, now_ms: i64) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
-        slot.backoff_ms = grown(slot.backoff_ms);
+        slot.backoff_ms = doubled_backoff(slot.backoff_ms);
         let until_ms = now_ms + slot.backoff_ms;
-        self.let_rest(key, until_ms);
+        self.back_off_until(key, until_ms);
     }
 
     fn wait_ms(&self, now_ms: i64) -> u32 {
@@ -596,14 +598,19 @@ impl Core {
             }
             Err(error) => {
                 purlin_base::debug!(partition = %slot.partition.topic_partition(), %error, "not served");
-                self.let_rest_longer(key, now_ms);
+                self.back_off(key, now_ms);
                 return None;
             }
         };
-        let took =
-            slot.partition.follow_leader(requested.leader_epoch, requested.end, response, seed);
-        let follower_status = slot.partition.follower_status();
-        if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &partition_response.outcome)
+        let applied = slot.partition.following().apply_response(
+            requested.leader_epoch,
+            requested.end,
+            response,
+            seed,
+        );
+        let follower_status = slot.partition.following().status();
+        if let (Ok(Applied::Records { bytes, .. }), Ok(fetched)) =
+            (&applied, &partition_response.outcome)
             && let Some(position) = follower_status.map(|status| status.position)
         {
             let due =
@@ -613,15 +620,16 @@ impl Core {
                 throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(key, due, now_ms);
             }
         }
-        match took {
-            Ok(Took::Records { bytes, behind }) => {
+        match applied {
+            Ok(Applied::Records { bytes, behind }) => {
                 slot.backoff_ms = 0;
                 let is_idle = bytes == 0 && !behind;
                 if !is_idle {
                     slot.behind = behind;
                 }
-                let streams = follower_status
-                    .filter(|status| status.is_sound && !behind && is_plain(partition_response));
+                let streams = follower_status.filter(|status| {
+                    status.is_verified && !behind && is_regular_response(partition_response)
+                });
                 if let Some(follower_status) = streams {
                     slot.flow = Flow::Streaming(follower_status.position.end);
                 } else if is_idle && flow == Flow::Requested {
@@ -639,25 +647,25 @@ impl Core {
                 }
                 return target;
             }
-            Ok(Took::Truncated) => {
+            Ok(Applied::Truncated) => {
                 self.changed.insert(key);
             }
             // Something else has changed the log, or its corruption is yet to be truncated.
-            Ok(Took::Stale) => self.let_rest_longer(key, now_ms),
+            Ok(Applied::Stale) => self.back_off(key, now_ms),
             Err(FollowError::DiskFull(reason)) => {
                 purlin_base::warn!(
                     partition = %slot.partition.topic_partition(), reason,
                     "not replicated until the disk has free space"
                 );
                 slot.backlog.interrupt();
-                self.let_rest(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
+                self.back_off_until(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
             }
             Err(FollowError::Refused(reason)) => {
                 purlin_base::error!(
                     partition = %slot.partition.topic_partition(), leader = %self.options.leader,
                     reason, "fetching again"
                 );
-                self.let_rest_longer(key, now_ms);
+                self.back_off(key, now_ms);
             }
             // The partition reports its own failure to the node.
             Err(FollowError::Stopped(_)) => self.remove(key.0, key.1),
@@ -670,7 +678,7 @@ impl Slot {
     /// The position to fetch from, and whether the log is confirmed and intact. `None` unless the
     /// replica follows in this slot's leader epoch.
     fn position(&self, (topic_id, partition): Key) -> Option<(FetchPartition, bool)> {
-        let FollowerStatus { position, is_sound, .. } = self.partition.follower_status()?;
+        let FollowerStatus { position, is_verified, .. } = self.partition.following().status()?;
         let named = FetchPartition {
             topic_id,
             partition,
@@ -681,7 +689,7 @@ impl Slot {
             log_start: position.log_start,
             high_watermark: position.high_watermark,
         };
-        (position.leader_epoch == self.leader_epoch).then_some((named, is_sound))
+        (position.leader_epoch == self.leader_epoch).then_some((named, is_verified))
     }
 }
 
@@ -689,6 +697,6 @@ fn key_of(partition: &Partition) -> Key {
     (partition.topic_id(), partition.topic_partition().partition)
 }
 
-fn grown(backoff_ms: i64) -> i64 {
+fn doubled_backoff(backoff_ms: i64) -> i64 {
     backoff_ms.saturating_mul(2).clamp(REPLICA_BACKOFF_MS_MIN, REPLICA_BACKOFF_MS_MAX)
 }

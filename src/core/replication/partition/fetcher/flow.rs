@@ -32,13 +32,15 @@ impl Flow {
         };
         match self {
             Self::Requested => Some(requested),
-            Self::Streaming(end) => (is_plain(partition_response) && begins_at(end)).then_some(end),
+            Self::Streaming(end) => {
+                (is_regular_response(partition_response) && begins_at(end)).then_some(end)
+            }
             Self::Interrupted => None,
         }
     }
 }
 
 /// Whether the logs agree, and the leader counts on this replica.
-pub(super) fn is_plain(partition_response: &FetchedPartition) -> bool {
+pub(super) fn is_regular_response(partition_response: &FetchedPartition) -> bool {
     matches!(partition_response.outcome, Ok(Fetched { diverging: None, spared_above: None, .. }))
 }

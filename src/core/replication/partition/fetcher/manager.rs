@@ -268,15 +268,15 @@ impl Drop for Manager {
 }
 
 /// A call that ended.
-enum Done {
+enum FinishedCall {
     Fetch(u64, Result<FetchResponse, purlin_rpc::Error>),
     Report(Report, Result<ReportResponse, purlin_rpc::Error>),
 }
 
 /// The calls in flight, oldest first. They are sent, and their responses applied, in that order.
-type Calls = Vec<BoxFuture<'static, Done>>;
+type Calls = Vec<BoxFuture<'static, FinishedCall>>;
 
-fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<Done> {
+fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<FinishedCall> {
     for (index, call) in calls.iter_mut().enumerate() {
         if let Poll::Ready(done) = call.as_mut().poll(cx) {
             drop(calls.remove(index));
@@ -331,7 +331,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 done = poll_fn(|cx| poll_first(&mut calls, cx)) => {
-                    reporting &= !matches!(done, Done::Report(..));
+                    reporting &= !matches!(done, FinishedCall::Report(..));
                     self.take(done);
                 }
                 () = self.wake.notified() => {}
@@ -340,46 +340,48 @@ impl Worker {
         }
     }
 
-    fn take(&self, done: Done) {
+    fn take(&self, done: FinishedCall) {
         let now_ms = self.clock.monotonic_ms();
-        if matches!(&done, Done::Fetch(_, Ok(response)) if response.error.is_none()) {
+        if matches!(&done, FinishedCall::Fetch(_, Ok(response)) if response.error.is_none()) {
             self.contact.renew(now_ms);
         }
         let mut state = lock(&self.state);
         match done {
-            Done::Fetch(id, Ok(response)) if !response.records.is_empty() => {
+            FinishedCall::Fetch(id, Ok(response)) if !response.records.is_empty() => {
                 let bytes = response.records.iter().map(bytes::Bytes::len).sum();
                 let append = || state.core.on_response(now_ms, id, response);
                 self.appends.run(|| batch_flushes(bytes, append));
             }
-            Done::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
-            Done::Fetch(id, Err(error)) => {
+            FinishedCall::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
+            FinishedCall::Fetch(id, Err(error)) => {
                 purlin_base::debug!(leader = %self.leader, %error, "a replica fetch failed");
                 state.core.on_failure(now_ms, id);
             }
-            Done::Report(report, Ok(response)) => state.core.on_report(&report, Some(&response)),
-            Done::Report(report, Err(error)) => {
+            FinishedCall::Report(report, Ok(response)) => {
+                state.core.on_report(&report, Some(&response))
+            }
+            FinishedCall::Report(report, Err(error)) => {
                 purlin_base::debug!(leader = %self.leader, %error, "a flush report failed");
                 state.core.on_report(&report, None);
             }
         }
     }
 
-    fn fetch(&self, address: &str, sent: Sent) -> BoxFuture<'static, Done> {
+    fn fetch(&self, address: &str, sent: Sent) -> BoxFuture<'static, FinishedCall> {
         let peer = self.pool.bulk(self.leader, address);
         let wait_ms = u64::from(sent.request.wait_ms_max) + REPLICA_CALL_MS_MAX;
         Box::pin(async move {
             let response = peer.fetch(&sent.request, Duration::from_millis(wait_ms)).await;
-            Done::Fetch(sent.id, response)
+            FinishedCall::Fetch(sent.id, response)
         })
     }
 
-    fn report(&self, address: &str, report: Report) -> BoxFuture<'static, Done> {
+    fn report(&self, address: &str, report: Report) -> BoxFuture<'static, FinishedCall> {
         let peer = self.pool.bulk(self.leader, address);
         Box::pin(async move {
             let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX);
             let response = peer.report(&report, timeout).await;
-            Done::Report(report, response)
+            FinishedCall::Report(report, response)
         })
     }
 }

@@ -1,8 +1,8 @@
 //! Delays the fetch after a small response until its records, a commit group, are flushed. The
 //! fetch then carries the flushed offsets, which saves the report call and its response.
 
-use super::core::Key;
 use crate::limits::REPLICA_PIPELINE_DEPTH;
+use crate::partition::key::Key;
 use purlin_base::types::Offset;
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
@@ -70,7 +70,7 @@ impl Pairing {
     }
 
     /// Shortens the delay, because the follower has news that must not wait for a slow flush.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn shorten_delay(&mut self) {
         self.groups.iter_mut().for_each(|group| group.wait_ms = REPLICA_PAIRING_MS_MAX);
     }
 

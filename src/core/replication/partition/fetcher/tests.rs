@@ -172,7 +172,7 @@ fn an_answer_that_was_overtaken_changes_nothing() {
     assert_eq!(named(&quick), [0]);
     core.on_response(3, quick.id, response_to(&quick, Vec::new()));
     let elsewhere = Err(ReplicaError::OffsetOutOfRange { start: Offset(50), end: Offset(60) });
-    let end = || partition.fetch_position().expect("follows").end;
+    let end = || partition.following().fetch_position().expect("follows").end;
     core.on_response(4, slow.id, response_to(&slow, vec![(0, elsewhere.clone())]));
     assert_eq!(end(), Offset(0), "it was about the first position");
     flushed(&mut core);

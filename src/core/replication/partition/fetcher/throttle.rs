@@ -1,6 +1,6 @@
 //! Limits the rate at which lagging followers catch up, so that they do not starve other traffic.
 
-use super::core::Key;
+use crate::partition::key::Key;
 use purlin_base::env::rate::Limiter;
 use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;

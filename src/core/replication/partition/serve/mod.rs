@@ -33,7 +33,7 @@ use purlin_base::env::clock::Clock;
 use purlin_base::env::{repoll, spawn, wakeups};
 use purlin_base::limits::METADATA_BROKERS_MAX;
 use purlin_base::types::memory::MemoryBudget;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_rpc::replica::{
     FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
     ReportPartition, ReportResponse,
@@ -46,9 +46,6 @@ use tokio::sync::Notify;
 
 /// Fetch sessions of followers: one per node of the largest cluster.
 const REPLICA_SESSIONS_MAX: usize = METADATA_BROKERS_MAX;
-
-/// A partition by its topic's id.
-pub(crate) type Key = (TopicId, PartitionIndex);
 
 /// Serves the followers of this node's partitions.
 #[derive(Debug)]
@@ -137,14 +134,14 @@ impl ReplicaServer {
             held.forget(key);
         }
         // The follower's flushed offsets may commit many partitions.
-        let is_light = held.is_light();
+        let was_response_small = held.was_response_small();
         let name_all = || {
             request.partitions.into_iter().all(|requested| {
                 held.name(requested, request.session_id == 0, &self.table, now_ms);
                 held.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
         };
-        if !repoll::in_line(is_light, || wakeups::together(name_all)) {
+        if !repoll::in_line(was_response_small, || wakeups::together(name_all)) {
             held.closed = true;
             return Err(ReplicaError::Busy);
         }
@@ -176,7 +173,7 @@ impl ReplicaServer {
             if let Some(old) = sessions.by_replica.remove(&request.replica) {
                 close(&old);
             }
-            sessions.make_room(now_ms);
+            sessions.evict_oldest_if_full(now_ms);
             sessions.last_id = sessions.last_id.checked_add(1).unwrap_or(1);
             let id = super::pipeline::session_id(sessions.last_id);
             let session = Session::new(id, request.replica, request.broker_epoch);
@@ -340,14 +337,14 @@ impl ReplicaServer {
     }
 
     /// Serves a peer that repairs its copy: see
-    /// [`Partition::read_range`](super::Partition::read_range).
+    /// `Repair::read_range`.
     ///
     /// # Errors
     /// Why this node cannot supply the range.
     pub async fn read_range(&self, request: RangeRequest) -> Result<Bytes, ReplicaError> {
         let known = self.table.by_id(request.topic_id, request.partition);
         let partition = known.ok_or(ReplicaError::UnknownPartition)?;
-        let read = spawn::blocking("range read", move || partition.read_range(&request));
+        let read = spawn::blocking("range read", move || partition.repairs().read_range(&request));
         read.await.unwrap_or(Err(ReplicaError::Busy))
     }
 
@@ -373,7 +370,7 @@ fn close(session: &Mutex<Session>) {
 
 impl Sessions {
     /// Evicts the session that was not used for the longest time, if there are too many.
-    fn make_room(&mut self, now_ms: i64) {
+    fn evict_oldest_if_full(&mut self, now_ms: i64) {
         while self.by_replica.len() >= REPLICA_SESSIONS_MAX {
             let used = |session: &Mutex<Session>| lock(session).used_ms;
             let oldest = self.by_replica.iter().min_by_key(|(_, session)| used(session));

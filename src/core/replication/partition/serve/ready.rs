@@ -47,12 +47,12 @@ struct Queue {
 
 #[derive(Debug, Default)]
 struct Entry {
-    news: News,
+    news: Urgency,
     update: Option<Update>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum News {
+enum Urgency {
     #[default]
     None,
     Quiet,
@@ -61,7 +61,7 @@ enum News {
 
 impl Queue {
     /// Raises the urgency of a partition's news to `news`. Returns whether it was lower.
-    fn raise(&mut self, index: Index, news: News, update: Option<&Update>) -> bool {
+    fn raise(&mut self, index: Index, news: Urgency, update: Option<&Update>) -> bool {
         if index >= self.by_index.len() {
             self.by_index.resize_with(index + 1, Entry::default);
         }
@@ -71,7 +71,7 @@ impl Queue {
         self.update_bytes -= known.as_ref().map_or(0, Update::bytes);
         let update = match (known, update) {
             (Some(known), Some(update)) => known.merged(update),
-            (None, update) if before == News::None => update.cloned(),
+            (None, update) if before == Urgency::None => update.cloned(),
             _ => None,
         };
         let update = update.filter(|update| self.update_bytes + update.bytes() <= UPDATE_BYTES_MAX);
@@ -99,7 +99,7 @@ impl Ready {
         let first = {
             let mut queue = self.queue.lock();
             queue.has_response |= at_once;
-            if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }, update) {
+            if !queue.raise(index, if at_once { Urgency::Urgent } else { Urgency::Quiet }, update) {
                 false
             } else if at_once {
                 queue.urgent.push_back(index);
@@ -118,7 +118,7 @@ impl Ready {
     /// The follower has acknowledged records. The caller wakes the session's requests.
     pub(super) fn push_acknowledged(&self, index: Index) {
         let mut queue = self.queue.lock();
-        if queue.raise(index, News::Urgent, None) {
+        if queue.raise(index, Urgency::Urgent, None) {
             queue.urgent.push_back(index);
         }
     }
@@ -131,7 +131,7 @@ impl Ready {
         let mut queue = self.queue.lock();
         queue.has_response = true;
         for index in indexes.into_iter().rev() {
-            if queue.raise(index, News::Urgent, None) {
+            if queue.raise(index, Urgency::Urgent, None) {
                 queue.urgent.push_front(index);
             }
         }
@@ -149,7 +149,7 @@ impl Ready {
         let mut take = |at: Index| {
             let Entry { news, update } = std::mem::take(&mut by_index[at]);
             *update_bytes -= update.as_ref().map_or(0, Update::bytes);
-            (news != News::None).then_some((at, update))
+            (news != Urgency::None).then_some((at, update))
         };
         let has_urgent = !urgent.is_empty();
         if has_urgent {
@@ -158,7 +158,7 @@ impl Ready {
         if std::mem::take(has_response) || due || quiet_too {
             taken.extend(quiet.drain(..).filter_map(take));
         } else if has_urgent {
-            quiet.retain(|at| by_index[*at].news == News::Quiet);
+            quiet.retain(|at| by_index[*at].news == Urgency::Quiet);
         }
         if quiet.is_empty() {
             *quiet_since_ms = None;

@@ -2,15 +2,16 @@
 //! each partition, and what was sent. Requests and responses can therefore omit what is unchanged.
 
 use super::ready::Due;
-use super::{Index, Key, Ready, Update};
+use super::{Index, Ready, Update};
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
+use crate::partition::key::Key;
 use crate::partition::supply::{Supplied, Supply};
-use crate::partition::waiters::WatchGuard;
+use crate::partition::watch::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
-use crate::replica::short::News;
+use crate::replica::short::CommitInput;
 use purlin_base::env::wakeups;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset};
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
@@ -26,7 +27,7 @@ const PARTS_AHEAD_MAX: usize = 256;
 
 /// One partition of a session.
 #[derive(Debug)]
-struct Held {
+struct SessionPartition {
     requested: FetchPartition,
     partition: Arc<Partition>,
     /// The high watermark and log start that were last sent to the follower.
@@ -43,7 +44,7 @@ struct Held {
     _guard: WatchGuard,
 }
 
-impl Held {
+impl SessionPartition {
     fn acknowledge(&mut self, requested: FetchPartition) {
         let cursor = self.cursor.unwrap_or(self.requested.end);
         self.responded &= requested.end <= cursor;
@@ -132,7 +133,7 @@ pub(super) struct Session {
     pub(super) closed: bool,
     pub(super) used_ms: i64,
     pub(super) ready: Arc<Ready>,
-    partitions: Slab<Held>,
+    partitions: Slab<SessionPartition>,
     /// The keys' indexes in `partitions`. Only the rows of a request are looked up here.
     indexes: FxHashMap<Key, Index>,
     /// This list is empty between rounds, which reuse its memory.
@@ -171,7 +172,7 @@ impl Session {
     }
 
     /// Whether the last response with records was small, so that the next commits are little work.
-    pub(super) fn is_light(&self) -> bool {
+    pub(super) fn was_response_small(&self) -> bool {
         self.sent_bytes <= SMALL_GROUP_BYTES_MAX
     }
 
@@ -217,12 +218,12 @@ impl Session {
         let key = (requested.topic_id, requested.partition);
         if let Some(&index) = self.indexes.get(&key) {
             let held = &mut self.partitions[index];
-            let is_plain = held.is_only_acknowledged(&requested);
+            let is_acknowledgement = held.is_only_acknowledged(&requested);
             let flushed = requested.flushed;
             held.acknowledge(requested);
             let claim = held.claim(self.replica, self.broker_epoch);
-            held.counted = is_plain
-                && held.partition.followers().count_acknowledgement(News::Fetched {
+            held.counted = is_acknowledgement
+                && held.partition.followers().count_acknowledgement(CommitInput::Fetched {
                     claim,
                     flushed,
                     now_ms,
@@ -257,7 +258,7 @@ impl Session {
         let index = self.partitions.vacant_key();
         let _guard = partition.join_session(Arc::clone(&self.ready), index);
         self.indexes.insert(key, index);
-        self.partitions.insert(Held {
+        self.partitions.insert(SessionPartition {
             reported: (requested.high_watermark, requested.log_start),
             requested,
             partition,
@@ -277,12 +278,12 @@ impl Session {
         self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut self.due);
         if !self.due.is_empty() {
             // The follower's flushed offsets may commit many partitions.
-            wakeups::together(|| self.look_at_due(now_ms, bytes_max, &mut parts));
+            wakeups::together(|| self.plan_due_parts(now_ms, bytes_max, &mut parts));
         }
         parts
     }
 
-    fn look_at_due(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
+    fn plan_due_parts(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
         let mut due = std::mem::take(&mut self.due);
         let mut behind = Vec::new();
         let mut left = Vec::new();
@@ -299,10 +300,10 @@ impl Session {
         let mut budget = ReplicaFetchBudget::new(bytes_max);
         let count = due.len().min(PARTS_AHEAD_MAX);
         for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
-            match self.look((index, update), is_behind, &mut budget, now_ms) {
-                Look::Nothing => {}
-                Look::Later => left.push(index),
-                Look::Part(part) => {
+            match self.plan_part((index, update), is_behind, &mut budget, now_ms) {
+                PartPlan::Nothing => {}
+                PartPlan::Later => left.push(index),
+                PartPlan::Part(part) => {
                     parts.reserve_exact(count.saturating_sub(parts.len()));
                     parts.push(part);
                 }
@@ -333,19 +334,19 @@ impl Session {
     }
 
     /// Decides what one partition adds to the response, and charges that to `budget`.
-    fn look(
+    fn plan_part(
         &mut self,
         (index, update): Due,
         is_behind: bool,
         budget: &mut ReplicaFetchBudget,
         now_ms: i64,
-    ) -> Look {
+    ) -> PartPlan {
         let replica = self.replica;
         let broker_epoch = self.broker_epoch;
         let held = &mut self.partitions[index];
         let is_acknowledged = held.cursor.is_some() && !held.counted;
         if held.responded && !is_acknowledged {
-            return Look::Nothing;
+            return PartPlan::Nothing;
         }
         let partition_bytes_max = budget.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
         let requested = &held.requested;
@@ -375,25 +376,25 @@ impl Session {
         };
         if let Some(seed) = &seed {
             if seed.len() > partition_bytes_max && !fetch.at_least_one {
-                return Look::Later;
+                return PartPlan::Later;
             }
             budget.take(seed.len(), is_behind);
         }
         if let Ok(Supply::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
-            let Some(from) = from else { return Look::Nothing };
+            let Some(from) = from else { return PartPlan::Nothing };
             let bytes = records.bytes_max(partition_bytes_max);
             let reported = (*high_watermark, *log_start);
             if bytes > 0 {
                 budget.take(bytes, is_behind);
                 held.responded = true;
             } else if from < *log_end {
-                return Look::Later;
+                return PartPlan::Later;
             } else if held.reported == reported {
-                return Look::Nothing;
+                return PartPlan::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
                 self.ready.push(index, false, None, || now_ms);
-                return Look::Nothing;
+                return PartPlan::Nothing;
             }
             held.reported = reported;
         } else {
@@ -401,7 +402,7 @@ impl Session {
         }
         let key = (requested.topic_id, requested.partition);
         let partition = is_cold(&outcome).then(|| Arc::clone(&held.partition));
-        Look::Part(Part { key, index: Some(index), partition, outcome, seed })
+        PartPlan::Part(Part { key, index: Some(index), partition, outcome, seed })
     }
 }
 
@@ -415,7 +416,7 @@ impl Supplied {
     }
 }
 
-enum Look {
+enum PartPlan {
     Nothing,
     /// The partition has something to send, but this response has no capacity left for it.
     Later,

@@ -25,7 +25,9 @@ impl Fixture {
 
     /// The offset after the records of a read.
     async fn end_of(&self, read: Result<ReadResult, Error>) -> Option<Offset> {
-        next_offset(&self.partition.load(read.expect("reads").records).await.expect("loads"))
+        next_offset(
+            &self.partition.reads().load(read.expect("reads").records).await.expect("loads"),
+        )
     }
 }
 
@@ -38,11 +40,14 @@ async fn transactions_scenario_18_an_unreplicated_marker_releases_nothing() {
     let fixture = Fixture::with_open_transaction();
     fixture.append_as_coordinator(marker(ControlKind::Commit));
     let partition = &fixture.partition;
-    assert_eq!(fixture.end_of(partition.read(committed(0))).await, Some(Offset(1)));
+    assert_eq!(fixture.end_of(partition.reads().read(committed(0))).await, Some(Offset(1)));
     fixture.follow(2, 4);
-    assert_eq!(fixture.end_of(partition.read_from_any(committed(0))).await, Some(Offset(1)));
-    assert_eq!(fixture.end_of(partition.read_known(committed(0))).await, Some(Offset(1)));
-    assert_eq!(fixture.end_of(partition.read_known(request(0))).await, Some(Offset(2)));
+    assert_eq!(
+        fixture.end_of(partition.reads().read_from_any(committed(0))).await,
+        Some(Offset(1))
+    );
+    assert_eq!(fixture.end_of(partition.reads().read_known(committed(0))).await, Some(Offset(1)));
+    assert_eq!(fixture.end_of(partition.reads().read_known(request(0))).await, Some(Offset(2)));
 }
 
 #[tokio::test]
@@ -50,16 +55,16 @@ async fn transactions_scenario_19_an_abort_wakes_a_fetch_and_is_listed() {
     let fixture = Fixture::with_open_transaction();
     let partition = &fixture.partition;
     let wake = Arc::new(Notify::new());
-    assert!(partition.read(committed(1)).expect("reads").records.is_empty());
+    assert!(partition.reads().read(committed(1)).expect("reads").records.is_empty());
     let _watch = partition.watch(Arc::clone(&wake));
     fixture.append_as_coordinator(marker(ControlKind::Abort));
     fixture.flusher.flush_waiting();
     assert!(!waits(&mut Box::pin(wake.notified())).await);
     let listed = Some(vec![(ProducerId(9), Offset(1))]);
-    assert_eq!(partition.read(committed(1)).expect("reads").aborted, listed);
+    assert_eq!(partition.reads().read(committed(1)).expect("reads").aborted, listed);
     fixture.follow(2, 4);
-    assert_eq!(partition.read_from_any(committed(1)).expect("reads").aborted, listed);
-    assert_eq!(partition.read_known(committed(1)).expect("reads").aborted, listed);
+    assert_eq!(partition.reads().read_from_any(committed(1)).expect("reads").aborted, listed);
+    assert_eq!(partition.reads().read_known(committed(1)).expect("reads").aborted, listed);
 }
 
 #[tokio::test]
@@ -68,12 +73,12 @@ async fn transactions_scenario_20_a_lookup_by_time_stops_at_the_last_stable_offs
     let partition = &fixture.partition;
     let spec = OffsetSpec::Timestamp(LATER);
     let found = async |spec, isolation| {
-        partition.list_offset(spec, isolation, NO_CHECK).await.expect("listed").offset
+        partition.lookups().list_offset(spec, isolation, NO_CHECK).await.expect("listed").offset
     };
     assert_eq!(found(spec, Isolation::ReadUncommitted).await, Offset(1));
     assert_eq!(found(spec, COMMITTED).await, Offset::NONE);
     assert_eq!(found(OffsetSpec::MaxTimestamp, COMMITTED).await, Offset(0));
-    let without_quorum = partition.list_known_offset(spec, COMMITTED).await;
+    let without_quorum = partition.lookups().list_known_offset(spec, COMMITTED).await;
     assert!(matches!(without_quorum, Err(Error::OffsetNotAvailable)));
 }
 
@@ -83,18 +88,20 @@ async fn a_stored_watermark_counts_only_where_the_log_has_its_epoch() {
     fixture.append(Acks::All, &["a", "b"]).expect("appended");
     fixture.flusher.flush_waiting();
     fixture.append(Acks::All, &["uncommitted"]).expect("appended");
-    let stored = fixture.partition.watermark().expect("committed records");
+    let stored = fixture.partition.checkpoints().watermark().expect("committed records");
     assert_eq!(stored, Watermark { offset: Offset(2), epoch: LeaderEpoch(3) });
     fixture.partition.close().expect("closes");
 
     let reopened = Fixture::on(fixture.disk.clone(), Some(Offset(3)));
     let partition = &reopened.partition;
-    partition.restore_watermark(Watermark { offset: Offset(3), epoch: LeaderEpoch(2) });
-    assert_eq!(reopened.end_of(partition.read_known(request(0))).await, None);
-    partition.restore_watermark(stored);
-    assert_eq!(reopened.end_of(partition.read_known(request(0))).await, Some(Offset(2)));
+    partition
+        .checkpoints()
+        .restore_watermark(Watermark { offset: Offset(3), epoch: LeaderEpoch(2) });
+    assert_eq!(reopened.end_of(partition.reads().read_known(request(0))).await, None);
+    partition.checkpoints().restore_watermark(stored);
+    assert_eq!(reopened.end_of(partition.reads().read_known(request(0))).await, Some(Offset(2)));
     for outside in [-1, 3, 100] {
-        assert!(matches!(partition.read_known(request(outside)), Err(Error::NotLeader)));
+        assert!(matches!(partition.reads().read_known(request(outside)), Err(Error::NotLeader)));
     }
-    assert_eq!(partition.known_epoch_end(LeaderEpoch(3)).expect("open"), None);
+    assert_eq!(partition.lookups().known_epoch_end(LeaderEpoch(3)).expect("open"), None);
 }

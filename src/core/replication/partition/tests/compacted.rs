@@ -34,21 +34,25 @@ impl Fixture {
     }
 
     pub(super) fn copy(&self, epoch: i32, records: &[Bytes], high_watermark: i64) {
-        let position = self.partition.fetch_position().expect("follows");
+        let position = self.partition.following().fetch_position().expect("follows");
         let response = LeaderResponse::Records {
             high_watermark: Offset(high_watermark),
             log_start: Offset::ZERO,
             records: Bytes::from(records.concat()),
         };
-        let took = self.partition.append_from_leader(LeaderEpoch(epoch), position.end, response);
-        assert!(matches!(took, Ok(Took::Records { .. })), "{took:?}");
+        let applied = self.partition.following().append_from_leader(
+            LeaderEpoch(epoch),
+            position.end,
+            response,
+        );
+        assert!(matches!(applied, Ok(Applied::Records { .. })), "{applied:?}");
         self.flusher.flush_waiting();
     }
 
     async fn records_from(&self, offset: i64, bytes_max: usize) -> Vec<(i64, i32)> {
         let request = ReadRequest { bytes_max, ..request(offset) };
-        let response = self.partition.read_from_any(request).expect("in range");
-        let bytes = self.partition.load(response.records).await.expect("undamaged");
+        let response = self.partition.reads().read_from_any(request).expect("in range");
+        let bytes = self.partition.reads().load(response.records).await.expect("undamaged");
         let batches = BatchIter::new(&bytes).map(|batch| batch.expect("whole").0);
         batches.map(|header| (header.base_offset.0, header.record_count)).collect()
     }
@@ -68,7 +72,7 @@ async fn trap_5_empty_batches_never_end_an_answer() {
     for _ in 0..4 {
         fixture.append_and_commit(keyed(None, "c", Some("a later segment")));
     }
-    let due = fixture.partition.compaction_due().expect("looks").expect("dirty");
+    let due = fixture.partition.compaction().due().expect("looks").expect("dirty");
     assert!(due.ratio() > 0.9);
     let done = fixture.compact(&mut |_| true).expect("compacts");
     assert!(done.expect("something").records_removed >= 5);
@@ -112,7 +116,7 @@ async fn followers_copy_gaps_and_lead_readers_past_them() {
     let fixture = Fixture::idle();
     fixture.follow(2, 5);
     fixture.copy(5, &[without_records(0, 9, 3), stamped(20, 3), without_records(30, 39, 5)], 40);
-    let position = fixture.partition.fetch_position().expect("follows");
+    let position = fixture.partition.following().fetch_position().expect("follows");
     assert_eq!((position.end, position.last_epoch), (Offset(40), LeaderEpoch(5)));
     assert_eq!(fixture.records_from(0, 1 << 20).await, [(20, 1)]);
     assert_eq!(fixture.records_from(4, 1).await, [(20, 1)]);
@@ -120,7 +124,8 @@ async fn followers_copy_gaps_and_lead_readers_past_them() {
     assert_eq!(fixture.records_from(21, 1 << 20).await, [(30, 0)], "the end is near");
     assert_eq!(fixture.records_from(40, 1 << 20).await, []);
     let epochs = |requested| {
-        let found = fixture.partition.epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(requested));
+        let found =
+            fixture.partition.lookups().epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(requested));
         found.map(|(epoch, end)| (epoch.0, end.0)).expect("open")
     };
     assert_eq!((epochs(3), epochs(4), epochs(5)), ((3, 30), (3, 30), (5, 40)));
@@ -137,19 +142,20 @@ fn a_cut_below_what_was_compacted_begins_anew() {
         fixture.append_and_commit(keyed(None, "a", Some("overtakes the first")));
     }
     fixture.compact(&mut |_| true).expect("compacts").expect("something");
-    let compacted = fixture.partition.compacted_offset().expect("open");
+    let compacted = fixture.partition.compaction().compacted_offset().expect("open");
     assert!(compacted > Offset(2));
     fixture.follow(2, 5);
     // The new leader has two records of epoch 3, and its own: an unclean election.
-    let position = fixture.partition.fetch_position().expect("follows");
+    let position = fixture.partition.following().fetch_position().expect("follows");
     let response = LeaderResponse::Diverging {
         epoch: LeaderEpoch(3),
         end: Offset(2),
         log_start: Offset::ZERO,
     };
-    let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, response);
-    assert!(matches!(took, Ok(Took::Truncated)), "{took:?}");
-    let position = fixture.partition.fetch_position().expect("follows");
+    let applied =
+        fixture.partition.following().append_from_leader(LeaderEpoch(5), position.end, response);
+    assert!(matches!(applied, Ok(Applied::Truncated)), "{applied:?}");
+    let position = fixture.partition.following().fetch_position().expect("follows");
     assert_eq!(position.end, Offset::ZERO, "its first record is gone, and the leader has it");
 }
 
@@ -177,5 +183,5 @@ fn a_partition_that_ends_during_a_round_ends_the_round() {
     assert!(refused.is_some());
     fixture.partition.close().expect("closes");
     assert_eq!(fixture.compact(&mut |_| true).expect("no error"), None);
-    assert_eq!(fixture.partition.compaction_due().expect("no error"), None);
+    assert_eq!(fixture.partition.compaction().due().expect("no error"), None);
 }

@@ -38,7 +38,10 @@ impl Fixture {
             let high_watermark = Offset(100);
             let log_start = Offset::ZERO;
             let response = LeaderResponse::Records { high_watermark, log_start, records };
-            self.partition.append_from_leader(LeaderEpoch(epoch), before, response).expect("taken");
+            self.partition
+                .following()
+                .append_from_leader(LeaderEpoch(epoch), before, response)
+                .expect("taken");
             let _ = self.partition.checkpoints().checkpoint();
         }
         self.flusher.flush_waiting();
@@ -59,7 +62,8 @@ impl Fixture {
     async fn has_tombstone(&self) -> bool {
         let mut offset = 0;
         while offset < self.offsets().high_watermark.0 {
-            let bytes = self.partition.load(self.read(offset).expect("in range").records).await;
+            let bytes =
+                self.partition.reads().load(self.read(offset).expect("in range").records).await;
             for (header, batch) in BatchIter::new(&bytes.expect("intact")).map_while(Result::ok) {
                 let records = decode_records(&Bytes::copy_from_slice(batch), 1 << 20);
                 if records.expect("records").any(|record| record.expect("whole").value.is_none()) {
@@ -154,7 +158,11 @@ fn a_tail_that_was_lost_after_divergent_records_is_no_loss() {
         end: Offset(1),
         log_start: Offset::ZERO,
     };
-    fixture.partition.append_from_leader(LeaderEpoch(6), Offset(2), response).expect("taken");
+    fixture
+        .partition
+        .following()
+        .append_from_leader(LeaderEpoch(6), Offset(2), response)
+        .expect("taken");
     fixture.lead(7);
     assert_eq!(fixture.offsets().log_end, Offset(1));
 }
@@ -205,16 +213,16 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
         let from = Offset(0);
         let upto = Offset(2);
         let request = RangeRequest::new(topic_id, partition, leader_epoch, from..upto);
-        let is_supplied = fixture.partition.read_range(&request).is_ok();
+        let is_supplied = fixture.partition.repairs().read_range(&request).is_ok();
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 30, 0);
-        fixture.partition.scrub(&mut |_| true).expect("scrubs");
+        fixture.partition.repairs().scrub(&mut |_| true).expect("scrubs");
         assert_eq!(fixture.partition.integrity().corrupt_from(), Some(Offset::ZERO));
         let mut is_requested = false;
         let mut fetch = |_: &RangeRequest| {
             is_requested = true;
             None
         };
-        fixture.partition.repair(&mut fetch).expect("no error");
+        fixture.partition.repairs().repair(&mut fetch).expect("no error");
         (is_supplied, is_requested)
     };
     assert_eq!(is_exchanged(), (false, false));
@@ -226,12 +234,12 @@ fn a_fresh_copy_is_still_owed_after_the_leader_yields_and_reopens() {
     let fixture = with_expired_tombstone();
     fixture.lead_with_peer(4, &[ME, PEER]);
     fixture.partition.history().copy_afresh("it differs");
-    assert!(fixture.partition.can_reopen());
+    assert!(fixture.partition.health().can_reopen());
     fixture.partition.retire();
     let reopened = Fixture::current(fixture.disk.clone());
     reopened.follow(2, 5);
-    reopened.partition.scrub(&mut |_| true).expect("scrubs");
-    assert_eq!(reopened.partition.fetch_position().expect("follows").end, Offset::ZERO);
+    reopened.partition.repairs().scrub(&mut |_| true).expect("scrubs");
+    assert_eq!(reopened.partition.following().fetch_position().expect("follows").end, Offset::ZERO);
 }
 
 /// A follower of epoch 6 with offsets 0 to 3 of epoch 3, which has to fetch again from `corrupted`.
@@ -257,8 +265,12 @@ fn a_damaged_log_that_the_leader_rejects_is_truncated() {
     let deleted = LeaderResponse::OutOfRange { start: Offset(9), end: Offset(12) };
     for (response, end) in [(diverging, 2), (deleted, 9)] {
         let fixture = refetching_from(3);
-        assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
-        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(3), response).expect("taken");
+        assert_eq!(fixture.partition.following().fetch_position().expect("follows").end, Offset(3));
+        fixture
+            .partition
+            .following()
+            .append_from_leader(LeaderEpoch(6), Offset(3), response)
+            .expect("taken");
         assert_eq!(fixture.offsets().log_end, Offset(end));
         assert_eq!(fixture.partition.integrity().corrupt_from(), None);
     }
@@ -268,7 +280,7 @@ fn a_damaged_log_that_the_leader_rejects_is_truncated() {
 fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     let fixture = refetching_from(1);
     fixture.bound(3, 0);
-    assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
+    assert_eq!(fixture.partition.following().fetch_position().expect("follows").end, Offset(3));
     fixture.partition.lock().replicas = replicas::Replicas::new([NodeId(2)].into(), [].into(), 2);
     fixture.partition.integrity().spared_above(LeaderEpoch(6), Offset(3));
     assert_eq!(
@@ -283,9 +295,9 @@ async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
     fixture.lead(3);
     fixture.append_and_commit(keyed(None, "key", Some("value")));
     fixture.append_and_commit(keyed(None, "key", None));
-    fixture.partition.restore_compacted_offset(Offset(2));
+    fixture.partition.compaction().restore_compacted_offset(Offset(2));
     fixture.churn(Expiry::Below(Offset::ZERO));
-    let bytes = fixture.partition.load(fixture.read(0).expect("in range").records).await;
+    let bytes = fixture.partition.reads().load(fixture.read(0).expect("in range").records).await;
     let bytes = bytes.expect("intact");
     let (first, _) = BatchIter::new(&bytes).next().expect("a batch").expect("whole");
     assert!(first.base_offset > Offset::ZERO || first.record_count == 0, "{first:?}");
@@ -361,7 +373,11 @@ fn a_refetch_ends_once_the_log_start_has_passed_the_damage() {
             log_start: Offset(log_start),
             records: Bytes::new(),
         };
-        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(4), response).expect("taken");
+        fixture
+            .partition
+            .following()
+            .append_from_leader(LeaderEpoch(6), Offset(4), response)
+            .expect("taken");
         assert_eq!(fixture.offsets().log_start, Offset(log_start));
         assert_eq!(fixture.partition.lock().condition.must_refetch(), must_refetch);
     }

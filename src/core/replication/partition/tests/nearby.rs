@@ -11,7 +11,7 @@ impl Fixture {
     }
 
     fn read_nearby(&self, offset: i64) -> Result<ReadResult, Error> {
-        self.partition.read_from_any(request(offset))
+        self.partition.reads().read_from_any(request(offset))
     }
 }
 
@@ -46,12 +46,13 @@ async fn trap_05_rack_a_follower_checks_epochs_as_a_leader_does() {
     fixture.follow(2, 4);
     let read = |epoch| {
         let current_leader_epoch = LeaderEpoch(epoch);
-        fixture.partition.read_from_any(ReadRequest { current_leader_epoch, ..request(0) })
+        fixture.partition.reads().read_from_any(ReadRequest { current_leader_epoch, ..request(0) })
     };
     assert!(read(4).is_ok());
     assert!(matches!(read(3), Err(Error::FencedEpoch)));
     assert!(matches!(read(5), Err(Error::UnknownEpoch)));
-    let end = |epoch| fixture.partition.epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(epoch));
+    let end =
+        |epoch| fixture.partition.lookups().epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(epoch));
     assert_eq!(end(3).expect("known"), (LeaderEpoch(3), Offset(1)));
 }
 
@@ -61,8 +62,9 @@ async fn trap_05_rack_only_in_sync_followers_that_have_the_offset_are_named() {
     fixture.partition.assign(ME, assignment(ME, 3, &[1, 2, 3].map(NodeId), &[ME, NodeId(2)]));
     fixture.append(Acks::Leader, &["a", "b"]).expect("taken");
     let racks = [1, 2, 3].map(|id| (NodeId(id), format!("rack-{id}"))).into();
-    let preferred =
-        |rack, offset| fixture.partition.preferred_read_replica(rack, &racks, Offset(offset));
+    let preferred = |rack, offset| {
+        fixture.partition.followers().preferred_read_replica(rack, &racks, Offset(offset))
+    };
     assert_eq!(preferred("rack-2", 0), None, "it has not fetched yet");
     for (follower, end) in [(2, 0), (3, 0)] {
         let claim = FetchClaim {

@@ -68,9 +68,9 @@ impl Pair {
         while !responses.is_empty() {
             responses.into_iter().for_each(|(id, response)| self.core.on_response(0, id, response));
             self.send();
-            let before = self.follower.partition.fetch_position();
+            let before = self.follower.partition.following().fetch_position();
             self.follower.flusher.flush_waiting();
-            let after = self.follower.partition.fetch_position();
+            let after = self.follower.partition.following().fetch_position();
             if let Some(FetchPosition { end, flushed, .. }) = after.filter(|_| after != before) {
                 let report =
                     FlushReport { leader: ME, leader_epoch: EPOCH, end, flushed, agreed: true };

@@ -197,14 +197,14 @@ impl FlushTarget for Overtaken {
         self.0.assign(NODES[1], assignment(NODES[2], epoch.0, &NODES, &NODES));
         let diverging = LeaderResponse::Diverging { epoch: EPOCH, end, log_start };
         assert_eq!(
-            self.0.append_from_leader(epoch, Offset(5), diverging).unwrap(),
-            Took::Truncated
+            self.0.following().append_from_leader(epoch, Offset(5), diverging).unwrap(),
+            Applied::Truncated
         );
         let mut records = batch(None, &["b"]).to_vec();
         BatchHeader::stamp(&mut records, end, epoch);
         let next =
             LeaderResponse::Records { high_watermark: end, log_start, records: records.into() };
-        self.0.append_from_leader(epoch, end, next).expect("appended");
+        self.0.following().append_from_leader(epoch, end, next).expect("appended");
         self.0.finish_small_flush(job)
     }
 }

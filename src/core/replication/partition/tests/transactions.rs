@@ -6,7 +6,7 @@ const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(1));
 
 impl Fixture {
     fn guard(&self) -> TxnGuard {
-        self.partition.guard_transaction(PRODUCER, Some(Sequence(0)), false).expect("leads")
+        self.partition.transactions().guard(PRODUCER, Some(Sequence(0)), false).expect("leads")
     }
 
     fn write(&self, guard: &TxnGuard) -> Result<Appended, Error> {
@@ -28,7 +28,10 @@ impl Fixture {
             coordinator_epoch: 0,
             bumps_epoch,
         };
-        self.partition.append_marker(&marker, NO_CHECK, &|_| true).expect("appended");
+        self.partition
+            .transactions()
+            .append_marker(&marker, NO_CHECK, &|_| true)
+            .expect("appended");
     }
 }
 

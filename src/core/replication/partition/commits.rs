@@ -1,0 +1,46 @@
+//! The commits that the metadata has to record, because no log would be evidence of them.
+
+use super::{Inner, Partition};
+use purlin_base::types::Offset;
+use purlin_base::types::bounds::Commit;
+
+/// Access to the commits that the metadata has to record.
+#[derive(Debug)]
+pub struct Commits<'a>(&'a Partition);
+
+impl Partition {
+    /// Gives access to the commits that the metadata has to record.
+    #[must_use]
+    pub fn commits(&self) -> Commits<'_> {
+        Commits(self)
+    }
+}
+
+impl Commits<'_> {
+    /// Must be called before [`Partition::assign`]. `records_commits` says that the node proposes
+    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
+    /// this replica was absent.
+    pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
+        self.0.lock().log_trust.configure(records_commits, missed_election);
+    }
+
+    /// What the metadata has to record before this leader's high watermark advances.
+    pub fn withheld_commit(&self) -> Option<Commit> {
+        let inner = self.0.lock();
+        commit_upto(&inner, inner.replica.withheld()?)
+    }
+
+    /// What the metadata has to record with a log start that deletes every committed record. No log
+    /// will show their epoch any more.
+    pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
+        let inner = self.0.lock();
+        let empties =
+            inner.replica.knows_high_watermark() && start == inner.replica.high_watermark();
+        commit_upto(&inner, start).filter(|_| empties && inner.log_trust.records_commits())
+    }
+}
+
+fn commit_upto(leader: &Inner, end: Offset) -> Option<Commit> {
+    let last_epoch = leader.log.as_ref()?.epochs().epoch_for(end.plus(-1))?;
+    Some(Commit { leader_epoch: leader.replica.leader_epoch(), end, last_epoch })
+}

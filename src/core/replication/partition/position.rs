@@ -1,0 +1,44 @@
+//! Where a follower's log ends, as its fetcher reports that to the leader.
+
+use crate::replica::FlushReport;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+
+/// The state of its log that a follower sends with a fetch request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FetchPosition {
+    /// The node that the follower fetches from.
+    pub leader: NodeId,
+    /// The leader epoch that the follower knows.
+    pub leader_epoch: LeaderEpoch,
+    /// Its log end offset.
+    pub end: Offset,
+    /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] if there is none.
+    pub last_epoch: LeaderEpoch,
+    /// Every record below this offset is on disk.
+    pub flushed: Offset,
+    /// Its log start offset.
+    pub log_start: Offset,
+    /// The high watermark that it knows; [`Offset::NONE`] to make an idle leader respond.
+    pub high_watermark: Offset,
+}
+
+/// All that a fetcher needs to know about a follower, read at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FollowerStatus {
+    pub(super) position: FetchPosition,
+    /// The leader has confirmed the log, and it has no corruption.
+    pub(super) is_verified: bool,
+    /// The log end offset, if it is not yet flushed and the leader waits for that.
+    pub(super) flush_target: Option<Offset>,
+}
+
+impl FollowerStatus {
+    /// Notes a finished flush. Returns the report that a confirmed and intact replica sends for it.
+    pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
+        let position = &mut self.position;
+        position.flushed = position.flushed.max(upto).min(position.end);
+        self.flush_target.take_if(|target| *target <= position.flushed);
+        let FetchPosition { leader, leader_epoch, end, flushed, .. } = *position;
+        FlushReport { leader, leader_epoch, end, flushed, agreed: true }
+    }
+}

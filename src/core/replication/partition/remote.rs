@@ -1,0 +1,68 @@
+//! A partition's reader of the remote tier, and the last read from it that failed.
+
+use super::Error;
+use purlin_base::env::sync::Mutex;
+use purlin_base::remote_tier::{self, RemoteReader};
+use purlin_base::types::Offset;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+/// Holds a node's reader. It is empty at first, because partitions open before tiering starts.
+pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
+
+/// A partition's access to the remote tier.
+#[derive(Debug, Default)]
+pub struct Tiers {
+    pub(super) remote: OnceLock<Arc<ReaderSlot>>,
+    fault: Mutex<Option<Box<Fault>>>,
+}
+
+/// The last failed read.
+#[derive(Debug)]
+struct Fault {
+    offset: Offset,
+    error: remote_tier::Error,
+}
+
+impl Tiers {
+    pub(super) fn reader(&self) -> Result<&dyn RemoteReader, remote_tier::Error> {
+        let reader = self.remote.get().and_then(|slot| slot.get());
+        Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
+    }
+
+    /// Fails if the last download of `offset` did, even while it is being repeated.
+    pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
+        let fault = self.fault.lock();
+        let known = fault.as_ref().filter(|fault| fault.offset == offset);
+        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
+    }
+
+    /// Why remote records could not be read, unless they were read or deleted since.
+    pub fn unreadable(&self) -> Option<String> {
+        self.fault.lock().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+    }
+
+    /// Records a failed read. Returns whether no earlier one was known.
+    pub(super) fn set_fault(&self, offset: Offset, error: remote_tier::Error) -> bool {
+        let fault = Fault { offset, error };
+        self.fault.lock().replace(Box::new(fault)).is_none()
+    }
+
+    /// The offset of the last failed read.
+    pub(super) fn fault_offset(&self) -> Option<Offset> {
+        self.fault.lock().as_ref().map(|fault| fault.offset)
+    }
+
+    pub(super) fn clear_fault(&self, read: Range<Offset>) {
+        self.fault.lock().take_if(|fault| read.contains(&fault.offset));
+    }
+}
+
+impl From<remote_tier::Error> for Error {
+    fn from(error: remote_tier::Error) -> Self {
+        match error {
+            remote_tier::Error::Unavailable(cause) => Self::Storage(cause),
+            lost => Self::Corrupt(lost.to_string()),
+        }
+    }
+}

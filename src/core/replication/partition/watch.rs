@@ -1,0 +1,44 @@
+//! Registers consumers' fetches and followers' fetch sessions for a partition's changes.
+
+use super::Partition;
+use super::serve::{Index, Ready};
+use crate::limits::WATCHERS_PER_PARTITION_MAX;
+use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
+
+/// A watch on a partition; ends when dropped.
+#[derive(Debug)]
+pub struct WatchGuard {
+    partition: Weak<Partition>,
+    id: usize,
+    remove: fn(&Partition, usize),
+}
+
+impl Drop for WatchGuard {
+    fn drop(&mut self) {
+        if let Some(partition) = self.partition.upgrade() {
+            (self.remove)(&partition, self.id);
+        }
+    }
+}
+
+impl Partition {
+    /// Calls `wake` (`notify_one`) whenever the high watermark or the log start moves, or the
+    /// leadership changes, until the guard is dropped. `None` when too many watch already: poll
+    /// instead.
+    #[must_use]
+    pub fn watch(&self, wake: Arc<Notify>) -> Option<WatchGuard> {
+        let id = self.watchers.add(wake, WATCHERS_PER_PARTITION_MAX)?;
+        let remove = |partition: &Self, id| partition.watchers.remove(id);
+        Some(WatchGuard { partition: self.myself.clone(), id, remove })
+    }
+
+    /// Puts the partition into `ready` whenever it has news for followers, until the guard is
+    /// dropped.
+    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> WatchGuard {
+        // The list needs no limit, because sessions are bounded and each has one entry.
+        let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");
+        let remove = |partition: &Self, id| partition.sessions.remove(id);
+        WatchGuard { partition: self.myself.clone(), id, remove }
+    }
+}
