@@ -4,15 +4,13 @@ use super::Session;
 use super::format::Topic;
 use bytes::Bytes;
 use purlin_admin_api::tags::HORIZON_TAG;
-use purlin_base::protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::protocol::ErrorCode;
 use purlin_base::types::bounds::Horizon;
 use purlin_base::types::restore::may_be_same_topic;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_client_core::Error;
 use purlin_client_core::bulk::{Bound, check, offset_of, omitted};
-use purlin_client_core::{Error, requests};
+use purlin_client_core::reader::{self, PartitionStatus};
 
 /// Consecutive metadata responses without a topic after which it counts as deleted.
 const TOPIC_MISSES: u32 = 3;
@@ -152,27 +150,14 @@ impl<'a> Source<'a> {
 
     /// Whether the leader's log still has the saved batches up to `tail`.
     async fn continues(&self, node: NodeId, epoch: LeaderEpoch, tail: Tail) -> Result<bool, Error> {
-        let partition = OffsetForLeaderPartition {
-            partition: PartitionIndex(self.index),
-            current_leader_epoch: epoch,
-            leader_epoch: tail.0,
-            ..Default::default()
-        };
-        let topic = OffsetForLeaderTopic {
-            topic: Str::from(&self.topic.name),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: NodeId::NONE,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let (tail_epoch, tail_end) = tail;
+        let row = reader::epoch_row(self.index, epoch, tail_epoch);
+        let request = reader::epoch_end_request([(self.topic.name.as_str(), vec![row])]);
         let response = self.session.call(node, &request).await?;
-        let row = response.topics.first().and_then(|topic| topic.partitions.first());
-        let row = row.ok_or_else(|| omitted(self.what()))?;
-        check(row.error_code, None, || self.what())?;
-        Ok(row.leader_epoch == tail.0 && row.end_offset >= tail.1)
+        let (_, _, end) =
+            reader::epoch_ends(&response).next().ok_or_else(|| omitted(self.what()))?;
+        let end = end.map_err(|code| Error::refused(self.what(), code, None))?;
+        Ok(end.confirms(tail_epoch, tail_end))
     }
 
     async fn read(
@@ -182,12 +167,12 @@ impl<'a> Source<'a> {
         offset: Offset,
         max_bytes: usize,
     ) -> Result<Option<Fetched>, Error> {
-        let row = requests::fetch_row(self.index, epoch, offset, max_bytes);
+        let row = reader::fetch_row(self.index, epoch, offset, max_bytes);
         let rows = [(&*self.topic.name, self.topic.source_id(), row)];
-        let request = requests::fetch_to_copy(rows, COLD_FETCH_WAIT_MS, max_bytes);
-        let fetch = self.session.quota.fetch(self.session, node, request, || self.what());
+        let request = reader::copier_fetch_request(rows, COLD_FETCH_WAIT_MS, max_bytes);
+        let fetch = self.session.quota.fetch(&self.session.cluster, node, request, || self.what());
         let Some(row) = fetch.await? else { return Ok(None) };
-        if row.error_code == ErrorCode::OffsetOutOfRange {
+        if PartitionStatus::of(&row) == PartitionStatus::OutOfRange {
             let name = self.topic.name.as_str();
             let starts = self.session.offsets([(name, self.index)], Bound::Start).await?;
             return offset_of(&starts, name, self.index)

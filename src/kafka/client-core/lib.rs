@@ -27,6 +27,7 @@ pub mod group;
 pub mod limits;
 pub mod partitioner;
 pub mod producer;
+pub mod reader;
 pub mod receipts;
 pub mod redrive;
 pub mod requests;

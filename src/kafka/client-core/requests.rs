@@ -4,7 +4,7 @@
 use super::Error;
 use bytes::Bytes;
 use purlin_admin_api::lag::Detail;
-use purlin_admin_api::tags::{COPIER_TAG, POSITION_TAG};
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -13,7 +13,6 @@ use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -22,14 +21,8 @@ use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequest
 use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchRequest,
 };
-use purlin_base::protocol::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-
-/// The last version of Fetch that names topics.
-pub const FETCH_BY_NAME: i16 = 12;
 
 /// The last version of OffsetFetch that names topics.
 pub const OFFSET_FETCH_BY_NAME: i16 = 9;
@@ -95,51 +88,6 @@ pub fn committed_positions(group: &OffsetFetchGroupResult) -> Vec<CommittedPosit
     found
 }
 
-/// One partition of a [`fetch`].
-pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize) -> FetchPartition {
-    FetchPartition {
-        partition: PartitionIndex(index),
-        current_leader_epoch: epoch,
-        fetch_offset: from,
-        partition_max_bytes: int(bytes_max),
-        ..Default::default()
-    }
-}
-
-/// A fetch without a session that includes uncommitted records. A topic's rows must be adjacent.
-pub fn fetch<'a>(
-    rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
-    max_wait_ms: i32,
-    bytes_min: usize,
-    bytes_max: usize,
-) -> FetchRequest {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for (name, topic_id, row) in rows {
-        match topics.last_mut() {
-            Some(last) if *last.topic == *name => last.partitions.push(row),
-            _ => {
-                let topic = Str::from(name);
-                let partitions = vec![row];
-                topics.push(FetchTopic { topic, topic_id, partitions, ..Default::default() });
-            }
-        }
-    }
-    let min_bytes = int(bytes_min);
-    let max_bytes = int(bytes_max);
-    FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
-}
-
-/// As [`fetch`], for a mirror or a backup.
-pub fn fetch_to_copy<'a>(
-    rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
-    max_wait_ms: i32,
-    bytes_max: usize,
-) -> FetchRequest {
-    let mut request = fetch(rows, max_wait_ms, 1, bytes_max);
-    request.unknown_tagged_fields.push(COPIER_TAG, Bytes::new());
-    request
-}
-
 /// The `keys` of each resource, or all of them.
 pub fn describe_configs(
     resource_type: i8,
@@ -170,22 +118,6 @@ pub fn delete_records(
     let partitions = before.iter().map(row).collect();
     let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
     DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
-}
-
-/// Appends `batches` to one partition, with `acks=all`.
-pub fn produce(
-    name: &str,
-    id: TopicId,
-    index: i32,
-    batches: Bytes,
-    wait_ms: i32,
-) -> ProduceRequest {
-    let index = PartitionIndex(index);
-    let records = Some(batches);
-    let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
-    let topic =
-        TopicProduceData { name: name.into(), topic_id: id, partition_data, ..Default::default() };
-    ProduceRequest { acks: -1, timeout_ms: wait_ms, topic_data: vec![topic], ..Default::default() }
 }
 
 /// The metadata of these topics, or of all.
@@ -238,8 +170,4 @@ pub fn none_if<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>
 /// Treats a group that does not exist as one without offsets or members.
 pub fn or_no_group<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     none_if(ErrorCode::GroupIdNotFound, result).map(Option::unwrap_or_default)
-}
-
-fn int(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
 }

@@ -5,14 +5,12 @@ use crate::Session;
 use crate::leaders::Leaders;
 use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochResponse;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use purlin_client_core::Error;
 use purlin_client_core::consumer::{Isolation, Slice};
+use purlin_client_core::reader::{self, Response, TopicNaming};
 use purlin_client_core::requests;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -114,9 +112,9 @@ impl Fetcher {
         bytes_max: usize,
     ) -> Result<Vec<Result<Slice, Error>>, Error> {
         let wanted = rows.iter().map(|(ReadPosition { topic, topic_id, at }, epoch)| {
-            (&**topic, *topic_id, requests::fetch_row(at.partition, *epoch, at.offset, bytes_max))
+            (&**topic, *topic_id, reader::fetch_row(at.partition, *epoch, at.offset, bytes_max))
         });
-        let mut request = requests::fetch(wanted, wait.as_millis() as i32, 1, bytes_max);
+        let mut request = reader::fetch_request(wanted, wait.as_millis() as i32, 1, bytes_max);
         request.isolation_level = Isolation::ReadCommitted.to_i8();
         let connection = self.leaders.borrow(Some(node)).await?;
         let mut response =
@@ -130,21 +128,19 @@ impl Fetcher {
         };
         self.leaders.end_fetch(Some(node), connection, response.throttle_time_ms);
         requests::check(response.error_code, "reading")?;
-        let mut found = HashMap::new();
-        for topic in response.responses {
-            for data in topic.partitions {
-                found.insert((topic.topic_id, data.partition_index.0), data);
-            }
+        // The order is reversed so that the first row of a repeated partition gets the records.
+        let keys = rows.iter().enumerate().rev().map(|(row_index, (position, _))| {
+            (&*position.topic, position.topic_id, position.at.partition, row_index)
+        });
+        let mut found = vec![None; rows.len()];
+        for (row_index, data) in Response::new(response, TopicNaming::ById).into_partitions(keys) {
+            found[row_index] = Some(data);
         }
-        let slice = |(read_position, _): &Row| match found
-            .remove(&(read_position.topic_id, read_position.at.partition))
-        {
-            Some(data) => {
-                Slice::new(Arc::clone(&read_position.topic), read_position.at.offset, data)
-            }
-            None => Err(read_position.refusal(ErrorCode::LeaderNotAvailable)),
-        };
-        Ok(rows.iter().map(slice).collect())
+        let slices = rows.iter().zip(found).map(|((position, _), data)| match data {
+            Some(data) => Slice::new(Arc::clone(&position.topic), position.at.offset, data),
+            None => Err(position.refusal(ErrorCode::LeaderNotAvailable)),
+        });
+        Ok(slices.collect())
     }
 
     /// For each row, where its log was truncated, if that was below its position (KIP-320). Only
@@ -154,38 +150,28 @@ impl Fetcher {
         node: NodeId,
         rows: &[Row],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
-        let is_older = |(read_position, epoch): &Row| {
-            read_position.at.epoch.is_known() && read_position.at.epoch < *epoch
-        };
-        let mut request =
-            OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, ..Default::default() };
-        for (read_position, epoch) in rows.iter().filter(|row| is_older(row)) {
-            let partitions = vec![OffsetForLeaderPartition {
-                partition: PartitionIndex(read_position.at.partition),
-                current_leader_epoch: *epoch,
-                leader_epoch: read_position.at.epoch,
-                ..Default::default()
-            }];
-            let topic = (&*read_position.topic).into();
-            request.topics.push(OffsetForLeaderTopic { topic, partitions, ..Default::default() });
-        }
+        let is_older =
+            |(position, epoch): &Row| reader::needs_validation(position.at.epoch, *epoch);
         let mut topics = Vec::new();
+        for (position, epoch) in rows.iter().filter(|row| is_older(row)) {
+            let row = reader::epoch_row(position.at.partition, *epoch, position.at.epoch);
+            topics.push((&*position.topic, vec![row]));
+        }
+        let request = reader::epoch_end_request(topics);
+        let mut response = OffsetForLeaderEpochResponse::default();
         if !request.topics.is_empty() {
             let connection = self.leaders.borrow(Some(node)).await?;
-            topics = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?.topics;
+            response = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?;
             self.leaders.give_back(Some(node), connection);
         }
-        let check = |read_position: &ReadPosition| {
-            let own = topics.iter().filter(|topic| *topic.topic == *read_position.topic);
-            let end = own
-                .flat_map(|topic| &topic.partitions)
-                .find(|partition| partition.partition.0 == read_position.at.partition);
-            let end = end.ok_or_else(|| read_position.refusal(ErrorCode::LeaderNotAvailable))?;
-            if end.error_code.is_err() {
-                return Err(read_position.refusal(end.error_code));
-            }
-            Ok(Some(end.end_offset)
-                .filter(|end| (Offset::ZERO..read_position.at.offset).contains(end)))
+        let check = |position: &ReadPosition| {
+            reader::epoch_ends(&response)
+                .find(|&(topic, index, _)| {
+                    *topic == *position.topic && index == position.at.partition
+                })
+                .map_or(Err(ErrorCode::LeaderNotAvailable), |(_, _, end)| end)
+                .map(|end| end.truncation_below(position.at.offset))
+                .map_err(|code| position.refusal(code))
         };
         Ok(rows.iter().map(|row| if is_older(row) { check(&row.0) } else { Ok(None) }).collect())
     }

@@ -15,8 +15,9 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::BatchError;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_client_core::consumer::{
-    Batch, ConsumerRecord, Isolation, OffsetQuery, Slice, list_offsets, may_pass,
+    Batch, ConsumerRecord, Isolation, OffsetQuery, Slice, list_offsets,
 };
+use purlin_client_core::reader::Failure;
 use purlin_client_core::{Error as ClientError, StartAt};
 use purlin_security::access::{Operation, Resource};
 use std::collections::{BTreeMap, VecDeque};
@@ -193,7 +194,8 @@ impl Reader {
     }
 
     fn drop_records(&mut self) {
-        (self.ready, self.current) = (VecDeque::new(), None);
+        self.ready = VecDeque::new();
+        self.current = None;
     }
 
     /// The next record. It stays the next one until [`Self::advance`].
@@ -204,7 +206,7 @@ impl Reader {
             if let Some(record) = self.peek_fetched()? {
                 return Ok(Some(record));
             }
-            if self.take_news() {
+            if self.take_long_poll_results() {
                 continue;
             }
             let is_behind = self.cursors.iter().any(|cursor| cursor.state == State::Behind);
@@ -285,7 +287,7 @@ impl Reader {
     }
 
     /// Returns whether the long poll has brought records.
-    fn take_news(&mut self) -> bool {
+    fn take_long_poll_results(&mut self) -> bool {
         for (cursor_index, shared) in self.inbox.take() {
             let state = std::mem::replace(&mut self.cursors[cursor_index].state, State::Behind);
             let (State::Watched(leader), Some(shared)) = (state, shared) else { continue };
@@ -530,7 +532,8 @@ impl Reader {
 
     /// Marks the partition for a retry if that may help, and otherwise returns the error.
     async fn handle_error(&mut self, cursor_index: usize, error: ClientError) -> Result<(), Error> {
-        if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+        let failure = Failure::of(&error);
+        if failure == Failure::OutOfRange {
             let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();
             let cluster = Arc::clone(&self.session.cluster);
             let one = [at.partition];
@@ -544,7 +547,7 @@ impl Reader {
             if let Some(end) = end.filter(|end| *end < at.offset) {
                 return Err(self.lose(cursor_index, Gone::Truncated(end)));
             }
-        } else if !error.is_retriable() && !error.code().is_some_and(may_pass) {
+        } else if failure == Failure::Fatal {
             return Err(error.into());
         }
         self.fail(cursor_index, Error::unavailable(error.to_string()));

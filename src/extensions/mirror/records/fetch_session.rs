@@ -3,7 +3,7 @@
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use purlin_base::types::TopicId;
-use purlin_client_core::requests;
+use purlin_client_core::reader;
 use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
@@ -57,8 +57,9 @@ impl FetchSession {
                     ..Default::default()
                 }
             });
-        let mut request = requests::fetch_to_copy(rows, wait_ms, bytes_max);
-        (request.session_id, request.session_epoch) = (self.id, self.epoch);
+        let mut request = reader::copier_fetch_request(rows, wait_ms, bytes_max);
+        request.session_id = self.id;
+        request.session_epoch = self.epoch;
         request.forgotten_topics_data = forgotten.collect();
         self.sent = wanted;
         request
@@ -70,7 +71,8 @@ impl FetchSession {
     }
 
     pub(crate) fn responded(&mut self, id: i32) {
-        (self.id, self.turn) = (id, self.turn.wrapping_add(1));
+        self.id = id;
+        self.turn = self.turn.wrapping_add(1);
         self.epoch = if id == 0 { 0 } else { self.epoch % i32::MAX + 1 };
     }
 }

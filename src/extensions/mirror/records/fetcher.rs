@@ -12,13 +12,13 @@ use bytes::Bytes;
 use purlin_admin_api::tags::KNOWN_PARTITIONS_TAG;
 use purlin_backup::THROTTLED_MAX;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
+use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{NodeId, Offset, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::connection::Connection;
-use purlin_client_core::requests::{FETCH_BY_NAME, check, metadata};
+use purlin_client_core::reader::{self, PartitionStatus, TopicNaming};
+use purlin_client_core::requests::{check, metadata};
 use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::{Appended, Isolation, Partition};
 use std::cell::Cell;
@@ -189,73 +189,40 @@ impl Fetcher<'_> {
         wanted: BTreeMap<PartitionId, Wanted>,
         max_wait_ms: i32,
     ) -> Result<Option<BTreeMap<PartitionId, PartitionData>>> {
-        let version_max = if wanted.values().any(|partition| partition.topic_id.is_zero()) {
-            FETCH_BY_NAME
-        } else {
-            i16::MAX
-        };
-        let is_by_name =
-            self.connection.version_of::<FetchRequest>(version_max) <= Some(FETCH_BY_NAME);
+        let naming = TopicNaming::for_topics(wanted.values().map(|partition| partition.topic_id));
         let bytes_max = (self.shared.fetch_bytes.get() >> self.halvings).max(1);
         let request = self.session.request(wanted, max_wait_ms, bytes_max);
-        let call = self.connection.call_within(
-            &request,
-            Duration::from_millis(self.source.cluster.options().request_timeout_ms),
-            version_max,
-        );
-        let response = self.source.cluster.unless_gone(&self.connection, Vec::new, call).await?;
-        let is_throttled = response.throttle_time_ms > 0 && response.responses.is_empty();
-        self.note_quota(response.throttle_time_ms, is_throttled);
-        if is_throttled
-            || matches!(
-                response.error_code,
-                ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch
-            )
-        {
+        let cluster = &self.source.cluster;
+        let timeout = Duration::from_millis(cluster.options().request_timeout_ms);
+        let response =
+            reader::send(cluster, &self.connection, &request, naming, timeout, Vec::new).await?;
+        self.note_quota(response.throttle(), response.is_withheld());
+        if response.is_withheld() || response.is_session_lost() {
             self.session = FetchSession::default();
             sleep(LINGER).await;
             return Ok(None);
         }
-        check(response.error_code, "fetching from the source")?;
-        self.session.responded(response.session_id);
+        check(response.error_code(), "fetching from the source")?;
+        self.session.responded(response.session_id());
         let sent = self.session.sent();
-        let local_ids: BTreeMap<_, _> = sent
-            .iter()
-            .map(|(partition_id, partition)| {
-                (
-                    if is_by_name {
-                        (&*partition.topic, TopicId::ZERO)
-                    } else {
-                        ("", partition.topic_id)
-                    },
-                    partition_id.0,
-                )
-            })
-            .collect_tree();
-        let mut rows = BTreeMap::new();
-        for topic in response.responses {
-            let Some(&id) = local_ids.get(&(&*topic.topic, topic.topic_id)) else { continue };
-            rows.extend(
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(|partition| ((id, partition.partition_index), partition))
-                    .filter(|row| sent.contains_key(&row.0)),
-            );
-        }
+        let is_by_name = response.naming() == TopicNaming::ByName;
+        let rows = response.into_partitions(sent.iter().map(|(partition_id, partition)| {
+            (&*partition.topic, partition.topic_id, partition_id.1.0, *partition_id)
+        }));
+        let rows: BTreeMap<_, _> = rows.into_iter().collect_tree();
         if is_by_name && !rows.is_empty() {
             self.confirm(rows.keys().map(|partition_id| &sent[partition_id])).await?;
         }
         Ok(Some(rows))
     }
 
-    fn note_quota(&mut self, delay_ms: i32, is_refused: bool) {
-        self.halvings = match is_refused {
+    fn note_quota(&mut self, delay: Duration, is_withheld: bool) {
+        self.halvings = match is_withheld {
             true => (self.halvings + 2).min(HALVINGS_MAX),
             false => self.halvings.saturating_sub(1),
         };
-        if let Ok(delay_ms @ 1..) = u64::try_from(delay_ms) {
-            let delay = Duration::from_millis(delay_ms).min(THROTTLED_MAX);
+        if !delay.is_zero() {
+            let delay = delay.min(THROTTLED_MAX);
             pace::note_delay(&self.shared.task, delay);
             self.muted_until = Some(Instant::now() + delay);
         }
@@ -265,7 +232,7 @@ impl Fetcher<'_> {
     async fn starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
         let requested: Vec<_> = rows
             .iter()
-            .filter(|row| row.1.error_code == ErrorCode::OffsetOutOfRange)
+            .filter(|(_, row)| PartitionStatus::of(row) == PartitionStatus::OutOfRange)
             .map(|(partition_id, _)| &self.session.sent()[partition_id])
             .collect();
         if requested.is_empty() {
@@ -319,11 +286,14 @@ fn input(
         follower.unchanged(now);
         return Ok(Effect::None);
     };
-    if let Some(start) = (row.error_code == ErrorCode::OffsetOutOfRange).then(start).flatten() {
+    let status = PartitionStatus::of(&row);
+    if status == PartitionStatus::OutOfRange
+        && let Some(start) = start()
+    {
         return Ok(follower.out_of_range(start, now));
     }
     check(row.error_code, "fetching from the source")?;
-    if row.diverging_epoch.end_offset != Offset::NONE {
+    if matches!(status, PartitionStatus::Diverged(_)) {
         follower.diverged();
         return Ok(Effect::None);
     }

@@ -8,7 +8,7 @@ mod keyed;
 
 use super::attempt::{Attempt, stop_at};
 use super::dead_letters::{DeadLetters, Sent, write_good};
-use super::forks::{self, Proof, Spot};
+use super::forks::{self, Proof, SinkPosition};
 use super::lineage::{Forebear, Lineage};
 use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
@@ -398,35 +398,35 @@ impl Export<'_> {
     /// Checks the claims whose leaders have changed, and drops their records from `input`. Returns
     /// false if some must be checked again.
     async fn check(&mut self, input: &mut VecDeque<Record>) -> Result<bool, Error> {
-        let mut due = BTreeMap::<String, BTreeMap<i32, Spot>>::new();
+        let mut due = BTreeMap::<String, BTreeMap<i32, SinkPosition>>::new();
         for ((topic, index), claim) in &self.claims {
             if !claim.is_checked(self.attempt.cluster) {
-                let spot = Spot { offset: claim.next, proof: claim.proof };
-                due.entry(topic.clone()).or_default().insert(*index, spot);
+                let position = SinkPosition { offset: claim.next, proof: claim.proof };
+                due.entry(topic.clone()).or_default().insert(*index, position);
             }
         }
         let mut is_complete = true;
-        for (topic, spots) in due {
+        for (topic, claimed) in due {
             input.retain(|record| {
                 let topic_partition = record.origin.partition();
                 !topic_partition
-                    .is_some_and(|(name, index)| **name == *topic && spots.contains_key(&index))
+                    .is_some_and(|(name, index)| **name == *topic && claimed.contains_key(&index))
             });
-            let found = forks::locate(&self.attempt, self.source, &topic, &spots).await?;
-            is_complete &= found.len() == spots.len();
-            if found.iter().any(|(index, (spot, _))| spot.offset != spots[index].offset) {
+            let found = forks::locate(&self.attempt, self.source, &topic, &claimed).await?;
+            is_complete &= found.len() == claimed.len();
+            if found.iter().any(|(index, (position, _))| position.offset != claimed[index].offset) {
                 self.commit().await?;
                 self.order.iter_mut().for_each(KeyOrder::reset);
             }
             let positions = self.reader.positions();
-            for (index, old) in spots {
+            for (index, old) in claimed {
                 let topic_partition = (topic.clone(), index);
                 let claim =
                     self.claims.get_mut(&topic_partition).expect("invariant: it was listed above");
-                if let Some(&(spot, epoch)) = found.get(&index) {
-                    claim.is_dirty |= spot.supersedes(old);
+                if let Some(&(position, epoch)) = found.get(&index) {
+                    claim.is_dirty |= position.supersedes(old);
                     (claim.next, claim.proof, claim.checked) =
-                        (spot.offset, spot.proof, Some(epoch));
+                        (position.offset, position.proof, Some(epoch));
                     claim.committed = claim.committed.min(claim.next);
                 }
                 if positions.get(&topic_partition) != Some(&claim.next) {

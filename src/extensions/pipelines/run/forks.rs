@@ -14,24 +14,20 @@ use crate::store;
 use futures::future::join_all;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
+use purlin_base::protocol::messages::offset_for_leader_epoch::OffsetForLeaderPartition;
 use purlin_base::types::bounds::EPOCH_GAP;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
-use purlin_client_core::consumer::{Isolation, Lookup, OffsetQuery, may_pass};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_client_core::consumer::{Isolation, Lookup, OffsetQuery};
+use purlin_client_core::reader::{self, EPOCH_JUMP, EpochEnd};
 use purlin_client_core::{Admin, Cluster, requests};
 use std::collections::BTreeMap;
-
-/// Epochs that are further apart have a cut-over or a forced recovery between them.
-const JUMP: i32 = EPOCH_GAP / 2;
 
 /// The end of a source's epoch, while its mirror is still copying.
 const OPEN: Offset = Offset(i64::MAX);
 
 /// Where a sink is in a partition, and how that is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Spot {
+pub(super) struct SinkPosition {
     pub(super) offset: Offset,
     pub(super) proof: Proof,
 }
@@ -54,7 +50,7 @@ struct Log {
     start: Offset,
     /// `None` if the leader is read-only, or too few replicas have confirmed its high watermark.
     end: Option<Offset>,
-    /// The end of the epoch in [`Spot::question`], if it knows one.
+    /// The end of the epoch in [`SinkPosition::epoch_to_validate`], if it knows one.
     fork: Option<Offset>,
 }
 
@@ -69,12 +65,12 @@ enum ResumeAction {
     OutOfRange,
 }
 
-impl Spot {
+impl SinkPosition {
     /// Returns the epoch whose end the leader is asked for. An end below the offset reveals a fork.
-    fn question(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
+    fn epoch_to_validate(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.proof {
-            Proof::Epoch(epoch) if epoch.is_known() && epoch < current => Some(epoch),
-            Proof::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - JUMP)),
+            Proof::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
+            Proof::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - EPOCH_JUMP)),
             _ => None,
         }
     }
@@ -98,7 +94,7 @@ impl Spot {
     /// the last record would later show a false fork.
     fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.proof {
-            Proof::Epoch(epoch) if epoch.0.saturating_sub(current.0) <= JUMP => epoch.max(current),
+            Proof::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => epoch.max(current),
             _ => current,
         }
     }
@@ -108,7 +104,7 @@ impl Spot {
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.proof, old.proof) {
             _ if self.offset != old.offset => true,
-            (Proof::Epoch(new), Proof::Epoch(old)) => new.0.abs_diff(old.0) > JUMP as u32,
+            (Proof::Epoch(new), Proof::Epoch(old)) => new.0.abs_diff(old.0) > EPOCH_JUMP as u32,
             _ => true,
         }
     }
@@ -143,14 +139,14 @@ pub(super) async fn locate(
     attempt: &Attempt<'_>,
     source: &TopicSource,
     topic: &str,
-    spots: &BTreeMap<i32, Spot>,
-) -> Result<BTreeMap<i32, (Spot, LeaderEpoch)>, Error> {
+    positions: &BTreeMap<i32, SinkPosition>,
+) -> Result<BTreeMap<i32, (SinkPosition, LeaderEpoch)>, Error> {
     let mut found = BTreeMap::new();
     let mut published = None;
-    for (index, log) in describe_logs(attempt.cluster, topic, spots).await? {
-        let spot = spots[&index];
-        let mut offset = spot.offset;
-        match spot.resume_action(log, source.skips_deleted) {
+    for (index, log) in describe_logs(attempt.cluster, topic, positions).await? {
+        let position = positions[&index];
+        let mut offset = position.offset;
+        match position.resume_action(log, source.skips_deleted) {
             ResumeAction::Continue => {}
             ResumeAction::Rewind(fork) => {
                 purlin_base::warn!(
@@ -192,30 +188,30 @@ pub(super) async fn locate(
                 return Err(explain(attempt.cluster, error).await);
             }
         }
-        let epoch = spot.next_epoch(log.epoch);
-        if matches!(spot.proof, Proof::Epoch(old) if old > epoch) {
+        let epoch = position.next_epoch(log.epoch);
+        if matches!(position.proof, Proof::Epoch(old) if old > epoch) {
             let reason = format!(
                 "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
                  failed over, records before offset {offset} may be skipped"
             );
             accept_unproven(source, &reason, "use the mirror until it has failed back")?;
         }
-        found.insert(index, (Spot { offset, proof: Proof::Epoch(epoch) }, log.epoch));
+        found.insert(index, (SinkPosition { offset, proof: Proof::Epoch(epoch) }, log.epoch));
     }
     Ok(found)
 }
 
-/// Describes the logs of the partitions in `spots`. It asks each leader once, so that one which
+/// Describes the logs of the partitions in `positions`. It asks each leader once, so that one which
 /// cannot respond holds up no other partition.
 async fn describe_logs(
     cluster: &Cluster,
     topic: &str,
-    spots: &BTreeMap<i32, Spot>,
+    positions: &BTreeMap<i32, SinkPosition>,
 ) -> Result<BTreeMap<i32, Log>, Error> {
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
-    let led = lookup.by_leader(spots.keys().copied());
-    let requests = led.iter().map(|(node, led)| best_effort(query(lookup, *node, led, spots)));
+    let led = lookup.by_leader(positions.keys().copied());
+    let requests = led.iter().map(|(node, led)| best_effort(query(lookup, *node, led, positions)));
     let mut logs = BTreeMap::new();
     for found in join_all(requests).await.into_iter().flatten() {
         logs.extend(unless_transient(found)?.into_iter().flatten());
@@ -232,17 +228,12 @@ async fn query(
     lookup: Lookup<'_>,
     node: NodeId,
     led: &[(i32, LeaderEpoch)],
-    spots: &BTreeMap<i32, Spot>,
+    positions: &BTreeMap<i32, SinkPosition>,
 ) -> Result<Vec<(i32, Log)>, purlin_client_core::Error> {
-    let questions = led.iter().filter_map(|&(index, epoch)| {
-        Some(OffsetForLeaderPartition {
-            partition: PartitionIndex(index),
-            current_leader_epoch: epoch,
-            leader_epoch: spots[&index].question(epoch)?,
-            ..Default::default()
-        })
+    let rows = led.iter().filter_map(|&(index, epoch)| {
+        Some(reader::epoch_row(index, epoch, positions[&index].epoch_to_validate(epoch)?))
     });
-    let forks = epoch_ends(lookup.cluster, node, lookup.topic, questions.collect()).await?;
+    let forks = epoch_ends(lookup.cluster, node, lookup.topic, rows.collect()).await?;
     let mut starts = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Earliest).await?);
     let mut ends = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Latest).await?);
     let mut logs = Vec::new();
@@ -255,8 +246,8 @@ async fn query(
             continue;
         };
         let fork = forks.get(&index).copied();
-        if fork.is_some() || spots[&index].question(epoch).is_none() {
-            let fork = fork.filter(|fork| *fork >= Offset::ZERO);
+        if fork.is_some() || positions[&index].epoch_to_validate(epoch).is_none() {
+            let fork = fork.and_then(EpochEnd::offset);
             logs.push((index, Log { epoch, start, end, fork }));
         }
     }
@@ -269,20 +260,19 @@ async fn epoch_ends(
     node: NodeId,
     topic: &str,
     partitions: Vec<OffsetForLeaderPartition>,
-) -> Result<BTreeMap<i32, Offset>, purlin_client_core::Error> {
+) -> Result<BTreeMap<i32, EpochEnd>, purlin_client_core::Error> {
     let mut ends = BTreeMap::new();
     if partitions.is_empty() {
         return Ok(ends);
     }
-    let topics =
-        vec![OffsetForLeaderTopic { topic: topic.into(), partitions, ..Default::default() }];
-    let request =
-        OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, topics, ..Default::default() };
+    let request = reader::epoch_end_request([(topic, partitions)]);
     let response = cluster.broker(node).await?.call(&request).await?;
-    for row in response.topics.iter().flat_map(|topic| &topic.partitions) {
-        let checked =
-            requests::check(row.error_code, &format!("checking the offsets of topic {topic}"));
-        ends.extend(unless_transient(checked)?.map(|()| (row.partition.0, row.end_offset)));
+    for (_, index, end) in reader::epoch_ends(&response) {
+        let end = end.map_err(|code| {
+            let what = format!("checking the offsets of topic {topic}");
+            purlin_client_core::Error::refused(what, code, None)
+        });
+        ends.extend(unless_transient(end)?.map(|end| (index, end)));
     }
     Ok(ends)
 }
@@ -291,7 +281,7 @@ pub(super) fn unless_transient<T>(
     result: Result<T, purlin_client_core::Error>,
 ) -> Result<Option<T>, purlin_client_core::Error> {
     match result {
-        Err(error) if error.is_retriable() || error.code().is_some_and(may_pass) => Ok(None),
+        Err(error) if reader::is_transient(&error) => Ok(None),
         result => result.map(Some),
     }
 }
@@ -300,16 +290,16 @@ pub(super) fn unless_transient<T>(
 mod tests {
     use super::*;
 
-    fn at(offset: i64, epoch: Option<i32>) -> Spot {
+    fn at(offset: i64, epoch: Option<i32>) -> SinkPosition {
         let proof = epoch.map_or(Proof::Missing, |epoch| Proof::Epoch(LeaderEpoch(epoch)));
-        Spot { offset: Offset(offset), proof }
+        SinkPosition { offset: Offset(offset), proof }
     }
 
     #[test]
     fn only_evidence_of_a_fork_moves_an_offset() {
         let rewind = || ResumeAction::Rewind(Offset(10));
         let reason = ResumeAction::Unverified(Offset(10));
-        for (spot, fork, end, expected) in [
+        for (position, fork, end, expected) in [
             (at(15, Some(0)), Some(10), 12, rewind()),
             (at(15, Some(0)), Some(10), 20, rewind()),
             (at(10, Some(0)), Some(10), 20, ResumeAction::Continue),
@@ -325,18 +315,19 @@ mod tests {
             let end = Some(Offset(end));
             let fork = fork.map(Offset);
             let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
-            assert_eq!(spot.resume_action(log, false), expected, "{spot:?} {log:?}");
+            assert_eq!(position.resume_action(log, false), expected, "{position:?} {log:?}");
         }
     }
 
     #[test]
     fn an_election_is_checked_but_only_a_cut_over_is_stored() {
-        let requested =
-            |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|epoch| epoch.0);
+        let requested = |position: SinkPosition, current| {
+            position.epoch_to_validate(LeaderEpoch(current)).map(|epoch| epoch.0)
+        };
         assert_eq!([3, 4].map(|current| requested(at(1, Some(3)), current)), [None, Some(3)]);
         assert_eq!(
             [9, EPOCH_GAP].map(|current| requested(at(1, None), current)),
-            [None, Some(JUMP)]
+            [None, Some(EPOCH_JUMP)]
         );
         let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).next_epoch(LeaderEpoch(4)).0);
         assert_eq!(kept, [4, 5, 4]);

@@ -4,23 +4,20 @@ use super::partition::Position;
 use super::{Batch, ConsumerOptions, Isolation, PartitionRequest};
 use crate::Error;
 use crate::cluster::{Cluster, Purpose};
-use crate::requests::{self, FETCH_BY_NAME};
+use crate::error::check;
+use crate::reader::{self, PartitionStatus, TopicNaming};
 use bytes::Bytes;
-use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::fetch::{
-    AbortedTransaction, FetchRequest, FetchResponse, PartitionData,
-};
+use purlin_base::protocol::messages::fetch::{AbortedTransaction, FetchRequest, PartitionData};
 use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
-use purlin_base::types::bounds::EPOCH_GAP;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicId};
-use std::collections::{BTreeSet, HashMap};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) struct FetchResult {
-    pub(super) throttle_ms: u64,
+    pub(super) throttle: Duration,
     pub(super) parts: Vec<Part>,
 }
 
@@ -41,7 +38,7 @@ pub(super) struct Fetched {
     pub(super) next_offset: Option<Offset>,
     pub(super) last_epoch: LeaderEpoch,
     /// The offset at which the leader's log diverges from what was fetched before.
-    pub(super) fork: Option<Offset>,
+    pub(super) diverged_at: Option<Offset>,
     /// The high watermark, or the last stable offset with `read_committed`.
     pub(super) end: Offset,
     pub(super) bytes: usize,
@@ -54,24 +51,6 @@ pub(super) struct Fetched {
     aborting: BTreeSet<ProducerId>,
 }
 
-/// Whether fresh metadata or a little time may cure this fetch error. The errors that are retriable
-/// for every request are not listed here.
-pub fn may_pass(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::FencedLeaderEpoch
-            | ErrorCode::UnknownLeaderEpoch
-            | ErrorCode::OffsetNotAvailable
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::InconsistentTopicId
-            | ErrorCode::FetchSessionTopicIdError
-    )
-}
-
-pub(super) fn is_out_of_range(error: &Error) -> bool {
-    error.code() == Some(ErrorCode::OffsetOutOfRange)
-}
-
 pub(super) async fn fetch(
     cluster: &Cluster,
     node: NodeId,
@@ -79,21 +58,13 @@ pub(super) async fn fetch(
     options: &ConsumerOptions,
 ) -> Result<FetchResult, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
-    let by_name = requested.iter().any(|one| one.topic_id.is_zero());
-    let version_max = if by_name { FETCH_BY_NAME } else { i16::MAX };
+    let naming = TopicNaming::for_topics(requested.iter().map(|one| one.topic_id));
     let request = request(cluster, requested, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
-    let response = connection.call_within(&request, timeout, version_max);
     let topics = || requested.iter().map(|one| &*one.topic).collect();
-    let response = cluster.unless_gone(&connection, topics, response).await?;
-    if response.error_code != ErrorCode::None {
-        return Err(Error::refused(
-            format!("fetching from broker {node}"),
-            response.error_code,
-            None,
-        ));
-    }
+    let response = reader::send(cluster, &connection, &request, naming, timeout, topics).await?;
+    check(response.error_code(), None, || format!("fetching from broker {node}"))?;
     Ok(parts(requested, response, options))
 }
 
@@ -106,54 +77,34 @@ fn request(
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
         // A large jump in the epoch means a cut-over or a forced recovery, which may have replaced
         // records. The broker is then asked to check for divergence (KIP-320).
-        let has_jumped =
-            epoch.is_some_and(|epoch| epoch.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
+        let has_jumped = epoch.is_some_and(|epoch| reader::is_epoch_jump(one.last_epoch, epoch));
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
         let mut row =
-            requests::fetch_row(one.partition, epoch, one.offset, options.partition_bytes_max);
+            reader::fetch_row(one.partition, epoch, one.offset, options.partition_bytes_max);
         row.last_fetched_epoch = if has_jumped { one.last_epoch } else { LeaderEpoch::NONE };
         (&*one.topic, one.topic_id, row)
     });
     let wait_ms = i32::try_from(options.fetch_wait_ms_max).unwrap_or(i32::MAX);
     let mut request =
-        requests::fetch(rows, wait_ms, options.fetch_bytes_min, options.fetch_bytes_max);
+        reader::fetch_request(rows, wait_ms, options.fetch_bytes_min, options.fetch_bytes_max);
     request.isolation_level = options.isolation.to_i8();
     request
 }
 
 fn parts(
     requested: &[PartitionRequest],
-    response: FetchResponse,
+    response: reader::Response,
     options: &ConsumerOptions,
 ) -> FetchResult {
-    // Later versions have ids in the place of names.
-    let by_id = response.responses.iter().any(|topic| topic.topic.is_empty());
-    let requested: HashMap<_, _> = requested
-        .iter()
-        .map(|one| ((topic_key(by_id, &one.topic, one.topic_id), one.partition), one))
-        .collect();
-    let mut parts = Vec::new();
-    for topic in response.responses {
-        let key = topic_key(by_id, &topic.topic, topic.topic_id);
-        for data in topic.partitions {
-            // What was not asked for is not read.
-            if let Some(one) = requested.get(&(key, data.partition_index.0)) {
-                parts.push(Part {
-                    topic: one.topic.clone(),
-                    partition: one.partition,
-                    offset: one.offset,
-                    outcome: fetched(one, data, options.isolation),
-                });
-            }
-        }
-    }
-    let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
-    FetchResult { throttle_ms, parts }
-}
-
-/// The key that identifies a topic in a response: its id or its name.
-fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
-    if by_id { ("", id) } else { (name, TopicId::ZERO) }
+    let throttle = response.throttle();
+    let keys = requested.iter().map(|one| (&*one.topic, one.topic_id, one.partition, one));
+    let parts = response.into_partitions(keys).into_iter().map(|(one, data)| Part {
+        topic: one.topic.clone(),
+        partition: one.partition,
+        offset: one.offset,
+        outcome: fetched(one, data, options.isolation),
+    });
+    FetchResult { throttle, parts: parts.collect() }
 }
 
 pub(super) fn fetched(
@@ -161,10 +112,14 @@ pub(super) fn fetched(
     data: PartitionData,
     isolation: Isolation,
 ) -> Result<Fetched, Error> {
-    if data.error_code != ErrorCode::None {
-        let what = format!("reading {}-{} at offset {}", one.topic, one.partition, one.offset);
-        return Err(Error::refused(what, data.error_code, None));
-    }
+    let diverged_at = match PartitionStatus::of(&data) {
+        PartitionStatus::Batches => None,
+        PartitionStatus::Diverged(end) => (end >= Offset::ZERO).then_some(end),
+        PartitionStatus::OutOfRange | PartitionStatus::Failed(_) => {
+            let what = format!("reading {}-{} at offset {}", one.topic, one.partition, one.offset);
+            return Err(Error::refused(what, data.error_code, None));
+        }
+    };
     let (end, aborted) = match isolation {
         Isolation::ReadUncommitted => (data.high_watermark, None),
         Isolation::ReadCommitted => {
@@ -182,8 +137,8 @@ pub(super) fn fetched(
     for batch in &mut iter {
         match batch {
             Ok((header, _)) => {
-                (next_offset, last_epoch) =
-                    (Some(header.next_offset().max(one.offset)), header.leader_epoch)
+                next_offset = Some(header.next_offset().max(one.offset));
+                last_epoch = header.leader_epoch;
             }
             // Brokers may truncate the last batch.
             Err(BatchError::Truncated { .. }) if next_offset.is_some() => is_truncated = true,
@@ -202,7 +157,7 @@ pub(super) fn fetched(
         partition: one.partition,
         next_offset,
         last_epoch,
-        fork: Some(data.diverging_epoch.end_offset).filter(|offset| *offset >= Offset::ZERO),
+        diverged_at,
         end,
         bytes: rest.len(),
         decompressed_bytes_max: purlin_base::limits::DECOMPRESSED_BYTES_MAX,

@@ -4,20 +4,20 @@
 //! is unread, so a slow reader holds a bounded number of bytes. Checksums are checked, control
 //! batches and (with read committed) aborted transactions are left out.
 
-pub(super) mod fetch;
+mod fetch;
 pub(super) mod offsets;
 mod partition;
 mod reset;
 mod slice;
 pub(super) mod tail;
 
-pub use fetch::may_pass;
 pub use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
 pub use slice::Slice;
 pub use tail::{Count, Search};
 
 use super::cluster::Cluster;
+use super::reader::{Failure, is_transient};
 use super::{Error, cluster::Backoff};
 use bytes::Bytes;
 use fetch::Fetched;
@@ -349,7 +349,8 @@ impl Consumer {
     }
 
     fn drop_fetched(&mut self, topic: &Arc<str>, partition: i32) {
-        self.resets.retain(|one| one.place.0 != *topic || one.place.1 != partition);
+        self.resets
+            .retain(|one| one.topic_partition.0 != *topic || one.topic_partition.1 != partition);
         self.ready.retain(|one| one.topic != *topic || one.partition != partition);
         self.ready_bytes = self.ready.iter().map(|one| one.bytes).sum();
     }
@@ -480,18 +481,18 @@ impl Consumer {
         for ((topic, partition), position) in positions {
             let info = self.cluster.topic(topic);
             let Some(info) = info.as_ref() else {
-                position.trouble(&"the topic is gone", self.options.patience_ms)?;
+                position.note_failure(&"the topic is gone", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
             };
             if position.topic_id.is_some_and(|id| id != info.id) {
                 // Either the group will revoke the partition, or this metadata is outdated.
-                position.trouble(&"the topic was recreated", self.options.patience_ms)?;
+                position.note_failure(&"the topic was recreated", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
             }
             let Some(leader) = info.partition(*partition).and_then(|info| info.leader) else {
-                position.trouble(&"the partition has no leader", self.options.patience_ms)?;
+                position.note_failure(&"the partition has no leader", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
             };
@@ -540,7 +541,7 @@ impl Consumer {
             Event::Refreshed(result) => {
                 self.refreshing = false;
                 if let Err(error) = result {
-                    self.bear(None, &error)?;
+                    self.retry_or_fail(None, &error)?;
                 }
                 Ok(())
             }
@@ -552,8 +553,8 @@ impl Consumer {
                     }
                 }
                 match response {
-                    Ok(response) => self.take(&requested, response)?,
-                    Err(error) => self.bear(Some(&requested), &error)?,
+                    Ok(response) => self.handle_response(&requested, response)?,
+                    Err(error) => self.retry_or_fail(Some(&requested), &error)?,
                 }
                 // The next fetch is sent before the response is read. It has to be polled for that,
                 // and the yield lets the writer task run if it shares this thread.
@@ -566,16 +567,20 @@ impl Consumer {
     }
 
     /// Schedules a retry after a transient error. Fails on any other, or after `patience_ms`.
-    fn bear(&mut self, requested: Option<&[PartitionRequest]>, error: &Error) -> Result<(), Error> {
-        if !error.is_retriable() && !matches!(error.code(), Some(code) if fetch::may_pass(code)) {
+    fn retry_or_fail(
+        &mut self,
+        requested: Option<&[PartitionRequest]>,
+        error: &Error,
+    ) -> Result<(), Error> {
+        if !is_transient(error) {
             return Err(error.clone());
         }
         let requested = requested.unwrap_or_default().iter();
-        self.wait_out(requested.map(|one| (one.topic.clone(), one.partition)), error)
+        self.schedule_retry(requested.map(|one| (one.topic.clone(), one.partition)), error)
     }
 
     /// Retries these partitions after a while, with fresh leaders, each until the timeout.
-    fn wait_out(
+    fn schedule_retry(
         &mut self,
         topic_partitions: impl IntoIterator<Item = (Arc<str>, i32)>,
         error: &Error,
@@ -585,21 +590,21 @@ impl Consumer {
         let patience_ms = self.options.patience_ms;
         for topic_partition in topic_partitions {
             if let Some(at) = self.positions.get_mut(&topic_partition) {
-                at.trouble(error, patience_ms)?;
+                at.note_failure(error, patience_ms)?;
             }
         }
         Ok(())
     }
 
-    fn take(
+    fn handle_response(
         &mut self,
         requested: &[PartitionRequest],
         response: fetch::FetchResult,
     ) -> Result<(), Error> {
-        if response.throttle_ms > 0 {
-            self.not_before = Instant::now() + Duration::from_millis(response.throttle_ms);
+        if !response.throttle.is_zero() {
+            self.not_before = Instant::now() + response.throttle;
         }
-        let mut fine = true;
+        let mut has_no_errors = true;
         for part in response.parts {
             let key = (part.topic.clone(), part.partition);
             let Some(position) = self.positions.get_mut(&key) else { continue };
@@ -608,7 +613,7 @@ impl Consumer {
                 continue;
             }
             match part.outcome {
-                Ok(fetch::Fetched { fork: Some(fork), .. }) => {
+                Ok(fetch::Fetched { diverged_at: Some(fork), .. }) => {
                     purlin_base::warn!(
                         "{}-{} has other records from offset {fork} on; reading goes on there",
                         key.0,
@@ -618,20 +623,21 @@ impl Consumer {
                     self.seek(&key.0, key.1, offset);
                 }
                 Ok(fetched) => {
-                    position.fine(fetched.end);
+                    position.note_success(fetched.end);
                     if let Some(next) = fetched.next_offset {
                         position.served = Some(Instant::now());
-                        (position.fetch_from, position.fetched_epoch) = (next, fetched.last_epoch);
+                        position.fetch_from = next;
+                        position.fetched_epoch = fetched.last_epoch;
                         self.ready_bytes += fetched.bytes;
                         self.ready.push_back(fetched);
                     }
                 }
-                Err(error) if fetch::is_out_of_range(&error) => {
+                Err(error) if Failure::of(&error) == Failure::OutOfRange => {
                     let reset = Reset::new(self.cluster.clone(), &self.options, key, part.offset);
                     self.resets.push_back(reset);
                 }
                 Err(error) => {
-                    fine = false;
+                    has_no_errors = false;
                     if error.code() == Some(purlin_base::protocol::ErrorCode::KafkaStorageError)
                         && position.reported.replace(part.offset) != Some(part.offset)
                     {
@@ -645,11 +651,11 @@ impl Consumer {
                     }
                     let alone: Vec<PartitionRequest> =
                         requested.iter().filter(|one| one.is_of(&key)).cloned().collect();
-                    self.bear(Some(&alone), &error)?;
+                    self.retry_or_fail(Some(&alone), &error)?;
                 }
             }
         }
-        if fine {
+        if has_no_errors {
             self.backoff = self.cluster.backoff();
         }
         Ok(())
@@ -659,7 +665,7 @@ impl Consumer {
     async fn finish_reset(&mut self) -> Result<(), Error> {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;
-        let topic_partition = reset.place.clone();
+        let topic_partition = reset.topic_partition.clone();
         let refused = reset.refused;
         self.resets.pop_front();
         if self
@@ -671,7 +677,7 @@ impl Consumer {
             return Ok(());
         }
         match outcome? {
-            Outcome::Retry(error) => self.wait_out([topic_partition], &error),
+            Outcome::Retry(error) => self.schedule_retry([topic_partition], &error),
             Outcome::Seek(offset, error) => {
                 purlin_base::warn!("{error}; reading goes on at {offset}");
                 self.seek(&topic_partition.0, topic_partition.1, offset);

@@ -3,6 +3,7 @@
 use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
 use crate::Error;
 use crate::cluster::{Cluster, Purpose};
+use crate::reader::is_transient;
 use crate::requests::{self, Led};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
@@ -118,8 +119,7 @@ impl Lookup<'_> {
             let what = format!("looking up offsets of '{topic}'");
             let error =
                 last.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
-            let may_pass = error.is_retriable() || error.code().is_some_and(fetch::may_pass);
-            if !may_pass || !retry.wait().await {
+            if !is_transient(&error) || !retry.wait().await {
                 return Err(error);
             }
             cluster.refresh(Some(&[topic])).await?;

@@ -25,7 +25,7 @@ pub(super) struct Position {
     pub(super) fetching: bool,
     /// When a fetch last brought records.
     pub(super) served: Option<Instant>,
-    pub(super) troubled_since: Option<Instant>,
+    pub(super) failing_since: Option<Instant>,
     /// The last offset that was reported as unreadable.
     pub(super) reported: Option<Offset>,
 }
@@ -42,7 +42,7 @@ impl Position {
             end_known: None,
             fetching: false,
             served: None,
-            troubled_since: None,
+            failing_since: None,
             reported: None,
         }
     }
@@ -57,15 +57,19 @@ impl Position {
     }
 
     /// Notes a successful fetch, which ends any run of errors.
-    pub(super) fn fine(&mut self, end: Offset) {
-        self.troubled_since = None;
+    pub(super) fn note_success(&mut self, end: Offset) {
+        self.failing_since = None;
         self.end_known = Some(end);
     }
 
     /// Notes that the partition cannot be read now. Fails once that has lasted for `patience_ms`.
-    pub(super) fn trouble(&mut self, what: &dyn Display, patience_ms: u64) -> Result<(), Error> {
+    pub(super) fn note_failure(
+        &mut self,
+        what: &dyn Display,
+        patience_ms: u64,
+    ) -> Result<(), Error> {
         let timeout = Duration::from_millis(patience_ms);
-        let since = *self.troubled_since.get_or_insert_with(Instant::now);
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
         if since.elapsed() < timeout {
             return Ok(());
         }

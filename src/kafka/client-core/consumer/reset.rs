@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A pending offset reset of one partition.
 pub(super) struct Reset {
-    pub(super) place: (Arc<str>, i32),
+    pub(super) topic_partition: (Arc<str>, i32),
     /// The offset that the broker refused.
     pub(super) refused: Offset,
     pub(super) lookup: BoxFuture<'static, Result<Outcome, Error>>,
@@ -28,11 +28,11 @@ impl Reset {
     pub(super) fn new(
         cluster: Arc<Cluster>,
         options: &ConsumerOptions,
-        place: (Arc<str>, i32),
+        topic_partition: (Arc<str>, i32),
         refused: Offset,
     ) -> Self {
-        let lookup = Box::pin(look_up(cluster, options.clone(), place.clone(), refused));
-        Self { place, refused, lookup }
+        let lookup = Box::pin(look_up(cluster, options.clone(), topic_partition.clone(), refused));
+        Self { topic_partition, refused, lookup }
     }
 }
 

@@ -2,8 +2,9 @@
 
 use super::member::Assignment;
 use super::offsets::{self, Identity, TopicIdPartition};
-use crate::consumer::{Isolation, StartAt, fetch};
+use crate::consumer::{Isolation, StartAt};
 use crate::coordinator::Coordinator;
+use crate::reader::is_transient;
 use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -102,8 +103,7 @@ pub(super) async fn find(
 /// Whether the error is transient, so that trying again can help.
 pub(super) fn is_passing(error: &Error) -> bool {
     let stale = [ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId];
-    error.is_retriable()
-        || error.code().is_some_and(|code| stale.contains(&code) || fetch::may_pass(code))
+    is_transient(error) || error.code().is_some_and(|code| stale.contains(&code))
 }
 
 /// Adds the topics' names to the partitions, and refreshes the metadata if it lacks one.

@@ -19,7 +19,8 @@ mod session;
 pub use acks::{AckKind, Acknowledgement, Commit};
 
 use super::admin::TopicPartition;
-use super::consumer::{ConsumerRecord, fetch};
+use super::consumer::ConsumerRecord;
+use super::reader;
 use super::{Cluster, Error};
 use crate::limits;
 use acks::{Outcomes, Pending};
@@ -442,7 +443,8 @@ impl ShareConsumer {
                 self.is_refreshing = false;
                 // A transient error is dropped: the partitions that keep failing are reported
                 // later.
-                self.error = self.error.take().or(result.err().filter(|error| !may_pass(error)));
+                self.error =
+                    self.error.take().or(result.err().filter(|error| !is_transient(error)));
             }
             Event::Responded(node, Ok(response)) => self.take_response(node, response),
             Event::Responded(node, Err(error)) => {
@@ -519,7 +521,7 @@ impl ShareConsumer {
     }
 
     fn fail(&mut self, partition: &Partition, error: Error) {
-        if may_pass(&error) {
+        if is_transient(&error) {
             self.note_failure((partition.topic_id, partition.index), &error);
         } else {
             self.error.get_or_insert(error);
@@ -541,9 +543,8 @@ impl ShareConsumer {
 /// The longest lock that a broker can be configured for.
 const LOCK_DURATION_MAX: Duration = Duration::from_secs(3_600);
 
-fn may_pass(error: &Error) -> bool {
-    let is_stale = |code| fetch::may_pass(code) || code == ErrorCode::FencedStateEpoch;
-    error.is_retriable() || error.code().is_some_and(is_stale)
+fn is_transient(error: &Error) -> bool {
+    reader::is_transient(error) || error.code() == Some(ErrorCode::FencedStateEpoch)
 }
 
 fn session_lost(node: NodeId) -> Error {
