@@ -22,7 +22,7 @@ use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchRequest,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
 /// The last version of OffsetFetch that names topics.
 pub const OFFSET_FETCH_BY_NAME: i16 = 9;
