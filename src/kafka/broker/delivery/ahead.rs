@@ -11,13 +11,13 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// The records without a delay that were read ahead since the last fetch.
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
+pub(super) struct ReadAhead {
     records: usize,
     bytes: usize,
 }
 
-impl Ahead {
-    pub(super) fn is_spent(&self) -> bool {
+impl ReadAhead {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
     }
 
@@ -42,20 +42,23 @@ impl Ahead {
 
 #[cfg(test)]
 mod tests {
-    use super::super::state::Seen;
+    use super::super::state::ScannedRecord;
     use super::*;
     use purlin_base::types::Offset;
 
     #[test]
     fn only_jobs_that_are_due_use_up_the_allowance() {
         let admit = |count, bytes, due| {
-            let seen =
-                |at| Seen { offset: Offset(at), key: None, deliver_at: Some(TimestampMs(due)) };
+            let seen = |at| ScannedRecord {
+                offset: Offset(at),
+                key: None,
+                deliver_at: Some(TimestampMs(due)),
+            };
             let mut scan =
                 Scan { offsets: Offset(0)..Offset(count), records: (0..count).map(seen).collect() };
-            let mut ahead = Ahead::default();
+            let mut ahead = ReadAhead::default();
             ahead.admit(&mut scan, bytes, TimestampMs(0));
-            (scan.offsets.end.0, ahead.is_spent())
+            (scan.offsets.end.0, ahead.is_exhausted())
         };
         assert_eq!(admit(9_000, BYTES_MAX, 1), (9_000, false));
         assert_eq!(admit(9_000, 100, 0), (2_000, true));

@@ -38,17 +38,17 @@ impl Author {
     /// The author of a group's letters, from the text that is stored for it.
     pub(super) fn stored(text: Option<&str>, version: MetadataVersion) -> Self {
         match text.filter(|_| !lacks_author(text, version)) {
-            None => Self::anybody(),
+            None => Self::anonymous(),
             Some(UNNAMED) => Self(None),
             Some(text) => {
-                Self::decode(text).map_or_else(Self::anybody, |session| Self(Some(session)))
+                Self::decode(text).map_or_else(Self::anonymous, |session| Self(Some(session)))
             }
         }
     }
 
     /// The anonymous user. Letters without an author get its rights, since anybody may have set
     /// them up.
-    fn anybody() -> Self {
+    fn anonymous() -> Self {
         Self(Some(Session::new(Principal::anonymous(), Ipv4Addr::UNSPECIFIED.into(), "".into())))
     }
 
@@ -154,10 +154,10 @@ mod tests {
             session.map(|session| session.principal.name().to_owned())
         };
         assert_eq!(name(Some(UNNAMED), 11), None);
-        for anybody in
+        for anonymous in
             [name(None, 11), name(None, 12), name(Some(UNNAMED), 12), name(Some("unreadable"), 12)]
         {
-            assert_eq!(anybody.as_deref(), Some("ANONYMOUS"));
+            assert_eq!(anonymous.as_deref(), Some("ANONYMOUS"));
         }
         assert_eq!(name(Some("10.0.0.1 admin"), 12).as_deref(), Some("admin"));
     }

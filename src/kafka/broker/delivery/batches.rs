@@ -1,6 +1,6 @@
 //! What the batches of one read hold: which are deliverable, and their records' keys and times.
 
-use super::state::{Batch, KeyHash, Scan, Seen};
+use super::state::{Batch, KeyHash, Scan, ScannedRecord};
 use crate::limits::delivery::SCAN_RECORDS_MAX;
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
@@ -33,7 +33,7 @@ pub(super) struct Parsed {
 
 /// What a scan noticed about delivery times that health findings may have to report.
 #[derive(Debug, Default)]
-pub(super) struct Remarks {
+pub(super) struct DelayAnomalies {
     pub(super) malformed_at: Option<Offset>,
     /// Milliseconds from a record's timestamp to its delivery time, and its offset.
     pub(super) longest_delay: Option<(i64, Offset)>,
@@ -86,9 +86,9 @@ impl Read {
         &self,
         from: Offset,
         seed: Option<KeySeed>,
-    ) -> Result<(Scan, Remarks), BatchError> {
+    ) -> Result<(Scan, DelayAnomalies), BatchError> {
         let mut scan = Scan { offsets: from..from, records: Vec::new() };
-        let mut remarks = Remarks::default();
+        let mut anomalies = DelayAnomalies::default();
         for batch in self.iter() {
             let (header, bytes, is_deliverable) = batch?;
             scan.offsets.end = header.next_offset();
@@ -104,25 +104,25 @@ impl Read {
                 }
                 if scan.records.len() == SCAN_RECORDS_MAX {
                     scan.offsets.end = offset;
-                    return Ok((scan, remarks));
+                    return Ok((scan, anomalies));
                 }
                 let text = RecordView::take(&mut record.bytes)?.last_header(DELIVER_AT)?;
                 let deliver_at = text.and_then(parse_time);
                 if let Some(at) = deliver_at {
                     let delay_ms =
                         at.0.saturating_sub(header.record_timestamp(record.timestamp_delta).0);
-                    remarks.longest_delay = remarks.longest_delay.max(Some((delay_ms, offset)));
+                    anomalies.longest_delay = anomalies.longest_delay.max(Some((delay_ms, offset)));
                 } else if text.is_some() {
-                    remarks.malformed_at = Some(offset);
+                    anomalies.malformed_at = Some(offset);
                 }
-                scan.records.push(Seen {
+                scan.records.push(ScannedRecord {
                     offset,
                     key: record.key.zip(seed).map(|(key, seed)| hash(key, seed)),
                     deliver_at,
                 });
             }
         }
-        Ok((scan, remarks))
+        Ok((scan, anomalies))
     }
 
     /// The offsets from the first batch to the last. `None` without a whole batch.

@@ -155,7 +155,7 @@ impl Queue {
         if config.copies_record {
             packer = self.copy_records(packer).await?;
         } else {
-            packer.add_bare(Offset(i64::MAX));
+            packer.add_headers_only(Offset(i64::MAX));
         }
         self.deposit(delivery, mark, packer.build()).await?;
         self.lock().problem = None;
@@ -167,7 +167,7 @@ impl Queue {
         for _ in 0..READS_PER_TURN_MAX {
             let offsets = self.check_leader()?;
             // Retention has deleted the records below the log start, so their letters get no copy.
-            packer.add_bare(offsets.log_start);
+            packer.add_headers_only(offsets.log_start);
             let Some(next) = packer.next_offset() else { break };
             let isolation = if next < offsets.last_stable {
                 Isolation::ReadCommitted

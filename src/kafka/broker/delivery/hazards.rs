@@ -1,7 +1,7 @@
 //! Tracks what threatens a share-partition's records: retention, an unreadable bucket, and mistaken
 //! delivery times. It does no I/O.
 
-use super::batches::Remarks;
+use super::batches::DelayAnomalies;
 use purlin_admin_api::queues::Waits;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_coordinator::share::Expired;
@@ -44,9 +44,9 @@ impl Hazards {
         self.unreadable = why;
     }
 
-    pub(super) fn note(&mut self, remarks: &Remarks, now_ms: i64) {
-        self.malformed = remarks.malformed_at.zip(Some(now_ms)).or(self.malformed);
-        self.longest_delay = self.longest_delay.max(remarks.longest_delay);
+    pub(super) fn note(&mut self, anomalies: &DelayAnomalies, now_ms: i64) {
+        self.malformed = anomalies.malformed_at.zip(Some(now_ms)).or(self.malformed);
+        self.longest_delay = self.longest_delay.max(anomalies.longest_delay);
     }
 
     /// Adds this leader's `total` of expired records, and returns what to store.

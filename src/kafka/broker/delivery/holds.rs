@@ -54,7 +54,7 @@ impl<'a> DeadLetterTopics<'a> {
 
 impl Delivery {
     /// Periodically updates the offsets below which dead letters may be deleted. Never returns.
-    pub(super) async fn keep_settling(&self) {
+    pub(super) async fn update_holds_periodically(&self) {
         let interval_ms = self.host.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
         loop {
             sleep(Duration::from_millis(interval_ms)).await;

@@ -5,7 +5,7 @@ use super::batches::Read;
 use super::memory::WaitingMemory;
 use super::queue::{Inner, Queue};
 use super::read::Reader;
-use super::state::{Round, Scan, Take};
+use super::state::{Acquisition, Scan, VerificationScope};
 use crate::limits::delivery::{FIRST_READ_BYTES, REFRESH_MS};
 use purlin_base::types::Offset;
 use purlin_replication::partition::Isolation;
@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
 
-fn unread_ahead(inner: &Inner, _: &Take) -> Option<Range<Offset>> {
+fn unread_ahead(inner: &Inner, _: &Acquisition) -> Option<Range<Offset>> {
     inner.state.unread_ahead().filter(|offsets| offsets.start < inner.readable_end())
 }
 
@@ -34,19 +34,19 @@ impl<'a> Inspection<'a> {
         Self { memory, bytes: 0 }
     }
 
-    pub(super) fn is_spent(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
     /// Runs the background reads of one queue. Failed reads are ignored, since a fetch reports
     /// them.
     pub(super) async fn inspect(&mut self, queue: &Queue, is_compacted: bool) {
-        if !self.is_spent() {
+        if !self.is_exhausted() {
             let _ = self.find_first_delay(queue).await;
             let _ = self.look_ahead(queue).await;
             if is_compacted {
-                let _ = self.verify(queue, Round::Blocking).await;
-                let _ = self.verify(queue, Round::All).await;
+                let _ = self.verify(queue, VerificationScope::Blocking).await;
+                let _ = self.verify(queue, VerificationScope::All).await;
             }
         }
         let mut inner = queue.lock();
@@ -60,16 +60,16 @@ impl<'a> Inspection<'a> {
     async fn look_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
         let Ok(mut reader) = queue.turn.try_lock() else { return Ok(()) };
         let Reader { sizes, ahead, .. } = &mut *reader;
-        if ahead.is_spent() || !self.memory.has_spare() {
+        if ahead.is_exhausted() || !self.memory.allows_read_ahead() {
             return Ok(());
         }
         let before = self.bytes;
         let admit = |scan: &mut Scan, bytes: usize| {
             ahead.admit(scan, bytes, queue.clock.now());
             self.bytes += bytes;
-            !ahead.is_spent() && !self.is_spent() && self.memory.has_spare()
+            !ahead.is_exhausted() && !self.is_exhausted() && self.memory.allows_read_ahead()
         };
-        let result = queue.scan(&Take::probe(), unread_ahead, None, sizes, admit).await;
+        let result = queue.scan(&Acquisition::probe(), unread_ahead, None, sizes, admit).await;
         if self.bytes > before {
             // A job may be due before the store's task would wake.
             queue.work.notify_one();
@@ -109,7 +109,7 @@ impl<'a> Inspection<'a> {
 
     /// Checks that a few waiting jobs are still in a compacted log. A job that compaction removed
     /// is counted as expired, and no longer blocks its key.
-    async fn verify(&mut self, queue: &Queue, round: Round) -> Result<(), Error> {
+    async fn verify(&mut self, queue: &Queue, round: VerificationScope) -> Result<(), Error> {
         let compactions = queue.partition.compaction().runs();
         let Some(offset) = queue.lock().state.next_to_verify(round, compactions) else {
             return Ok(());

@@ -20,10 +20,10 @@ const MESSAGE: &str = "__dlq.errors.message";
 const TOPIC_ID: &str = "__dlq.errors.topic.id";
 
 /// A header, not in Kafka, that only some letters have.
-pub(super) type Remark = (&'static str, &'static str);
-pub(super) const COPY_OMITTED: Remark = ("__dlq.errors.copy", "omitted: too large");
-pub(super) const ABORTED: Remark = ("__dlq.errors.transaction", "aborted");
-pub(super) const UNDECIDED: Remark = ("__dlq.errors.transaction", "undecided");
+pub(super) type OptionalHeader = (&'static str, &'static str);
+pub(super) const COPY_OMITTED: OptionalHeader = ("__dlq.errors.copy", "omitted: too large");
+pub(super) const ABORTED: OptionalHeader = ("__dlq.errors.transaction", "aborted");
+pub(super) const UNDECIDED: OptionalHeader = ("__dlq.errors.transaction", "undecided");
 
 /// The share-partition that a letter comes from.
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl Source {
         topic_id: TopicId,
         due: DeadLetter,
         mut copy: Record,
-        remark: Option<Remark>,
+        remark: Option<OptionalHeader>,
     ) -> Record {
         let message = match due.cause {
             Cause::Rejected => "Offset rejected by client.",

@@ -31,7 +31,7 @@ impl WaitingMemory {
 
     /// Whether jobs that no fetch has asked for may be read. Most of the memory is kept for
     /// fetches.
-    pub(super) fn has_spare(&self) -> bool {
+    pub(super) fn allows_read_ahead(&self) -> bool {
         self.records.load(Ordering::Relaxed) < self.records_max / 4
     }
 
@@ -80,9 +80,9 @@ mod tests {
         let second = memory.account();
         first.set(first.records_max());
         assert_eq!([first.records_max(), second.records_max()], [300_000, 75_000]);
-        assert!(!memory.has_spare());
+        assert!(!memory.allows_read_ahead());
         drop(first);
-        assert!(memory.has_spare());
+        assert!(memory.allows_read_ahead());
         assert_eq!((second.records_max(), memory.bytes()), (300_000, 0));
     }
 }

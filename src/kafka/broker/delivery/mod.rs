@@ -49,7 +49,7 @@ pub use batches::Read;
 pub(crate) use error::Error;
 pub use holds::DeadLetterTopics;
 pub(crate) use queue::Queue;
-pub(crate) use read::{Limits, Taken};
+pub(crate) use read::{FetchedRecords, Limits};
 pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
 pub(crate) use waiters::Waiting;
 
@@ -212,7 +212,7 @@ impl Delivery {
     }
 
     /// Whether users with many queues may open no more.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_near_queue_limit(&self) -> bool {
         self.contested_slots(self.queues.lock().len()).is_some()
     }
 

@@ -3,7 +3,7 @@
 
 use super::hazards::Backlog;
 use super::inspection::Inspection;
-use super::queue::{Queue, is_being_copied};
+use super::queue::{Queue, is_read_only};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
 use crate::limits::delivery::{DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX};
@@ -56,7 +56,7 @@ impl Delivery {
                 first = first.checked_rem(queues.len()).unwrap_or(0);
                 queues.rotate_left(first);
                 for queue in queues {
-                    first += usize::from(!inspection.is_spent());
+                    first += usize::from(!inspection.is_exhausted());
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
                     self.assess(&queue, &mut inspection).await;
@@ -92,7 +92,7 @@ impl Delivery {
             () = stop.wait() => {}
             () = discovering => {}
             () = refreshing => {}
-            () = self.keep_settling() => {}
+            () = self.update_holds_periodically() => {}
         }
     }
 
@@ -127,7 +127,7 @@ impl Delivery {
         let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
         let has_jobs = queue.lock().oldest.is_some();
         let config = has_jobs.then(|| image.topic_config(topic, host.node, &host.statics()));
-        if !is_being_copied(&image, &queue.partition) {
+        if !is_read_only(&image, &queue.partition) {
             inspection.inspect(queue, config.as_ref().is_some_and(|config| config.compact)).await;
         }
         let (oldest, offsets, records) = {

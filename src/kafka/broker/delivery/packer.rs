@@ -3,7 +3,7 @@
 //! A letter that is too large goes alone and compressed, or else without its copy.
 
 use super::batches::Read;
-use super::letter::{ABORTED, COPY_OMITTED, Remark, Source, UNDECIDED};
+use super::letter::{ABORTED, COPY_OMITTED, OptionalHeader, Source, UNDECIDED};
 use super::state::DeadLetter;
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
@@ -51,7 +51,7 @@ impl Packer {
     }
 
     /// Adds the next letter. If the batch is full, the rest is left for the next call.
-    fn add(&mut self, copy: Option<Record>, remark: Option<Remark>) {
+    fn add(&mut self, copy: Option<Record>, remark: Option<OptionalHeader>) {
         let Some(&due) = self.due.front() else { return };
         let has_copy = copy.is_some();
         let Record { key, value, headers, .. } =
@@ -80,7 +80,7 @@ impl Packer {
     }
 
     /// Adds the letters below `end` with their headers alone.
-    pub(super) fn add_bare(&mut self, end: Offset) {
+    pub(super) fn add_headers_only(&mut self, end: Offset) {
         while self.next_offset().is_some_and(|next| next < end) {
             self.add(None, None);
         }
@@ -105,14 +105,14 @@ impl Packer {
             for record in decode_records(&read.bytes.slice_ref(bytes), DECOMPRESSED_BYTES_MAX)? {
                 let record = record?;
                 let offset = header.base_offset.plus(record.offset_delta.into());
-                self.add_bare(offset);
+                self.add_headers_only(offset);
                 match self.next_offset() {
                     Some(next) if next == offset => self.add(Some(record), remark),
                     Some(_) => {}
                     None => break,
                 }
             }
-            self.add_bare(header.next_offset());
+            self.add_headers_only(header.next_offset());
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Encodes and decodes a page of the job index. FORMAT.md has the layout.
 
 use super::batches::KeySeed;
-use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, Seen};
+use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, ScannedRecord};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_coordinator::share::IndexPage;
 
@@ -12,7 +12,7 @@ const FLAG_BITS: u32 = 2;
 
 /// What a leader adds to each page that it writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct PageMetadata {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) seed: KeySeed,
     /// The longest delay in milliseconds, and its job's offset. A later leader compares it with the
@@ -48,7 +48,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     bytes.split_off(..N)?.try_into().ok()
 }
 
-fn take_header(bytes: &mut &[u8]) -> Option<(Contents, Stamp)> {
+fn take_header(bytes: &mut &[u8]) -> Option<(Contents, PageMetadata)> {
     let [head] = take::<1>(bytes).filter(|[head]| head >> FLAG_BITS == 0)?;
     let contents = Contents { has_keys: head & HAS_KEY != 0, has_times: head & HAS_TIME != 0 };
     let leader_epoch = LeaderEpoch(i32::from_be_bytes(take(bytes)?));
@@ -56,10 +56,10 @@ fn take_header(bytes: &mut &[u8]) -> Option<(Contents, Stamp)> {
     let delay_ms = i64::from_be_bytes(take(bytes)?);
     let offset = i64::from_be_bytes(take(bytes)?);
     let longest_delay = (offset >= 0).then_some((delay_ms, Offset(offset)));
-    Some((contents, Stamp { leader_epoch, seed, longest_delay }))
+    Some((contents, PageMetadata { leader_epoch, seed, longest_delay }))
 }
 
-pub(super) fn encode(page: &Page, stamp: &Stamp) -> IndexPage {
+pub(super) fn encode(page: &Page, stamp: &PageMetadata) -> IndexPage {
     let mut out = Vec::new();
     if !page.jobs.is_empty() {
         let (delay_ms, offset) = stamp.longest_delay.unwrap_or((0, Offset::NONE));
@@ -71,7 +71,7 @@ pub(super) fn encode(page: &Page, stamp: &Stamp) -> IndexPage {
     }
     let mut next = page.first;
     let mut time_ms = 0;
-    for Seen { offset, key, deliver_at } in &page.jobs {
+    for ScannedRecord { offset, key, deliver_at } in &page.jobs {
         let head = u64::from(flags(key.is_some(), deliver_at.is_some()));
         put_varint(&mut out, (offset.since(next).unsigned_abs() << FLAG_BITS) | head);
         next = offset.next();
@@ -96,11 +96,11 @@ pub(super) fn has_times(stored: &IndexPage) -> bool {
     take_header(&mut &*stored.bytes).is_some_and(|(contents, _)| contents.has_times)
 }
 
-pub(super) fn stamp_of(stored: &IndexPage) -> Option<Stamp> {
+pub(super) fn stamp_of(stored: &IndexPage) -> Option<PageMetadata> {
     take_header(&mut &*stored.bytes).map(|(_, stamp)| stamp)
 }
 
-fn parse(stored: &IndexPage) -> Option<(Page, Stamp)> {
+fn parse(stored: &IndexPage) -> Option<(Page, PageMetadata)> {
     let bytes = &mut &*stored.bytes;
     let (contents, stamp) = take_header(bytes)?;
     let mut jobs = Vec::with_capacity(bytes.len().min(PAGE_JOBS_MAX));
@@ -110,7 +110,7 @@ fn parse(stored: &IndexPage) -> Option<(Page, Stamp)> {
         let head = take_varint(bytes)?;
         let offset = next.checked_add_unsigned(head >> FLAG_BITS)?;
         next = offset.checked_add(1)?;
-        let mut job = Seen { offset: Offset(offset), key: None, deliver_at: None };
+        let mut job = ScannedRecord { offset: Offset(offset), key: None, deliver_at: None };
         if head as u8 & HAS_KEY != 0 {
             job.key = Some(KeyHash::new(u64::from_be_bytes(take(bytes)?))?);
         }
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_page_is_used_only_with_its_seed_and_its_log() {
-        let job = |(offset, key, at): (i64, u64, Option<i64>)| Seen {
+        let job = |(offset, key, at): (i64, u64, Option<i64>)| ScannedRecord {
             offset: Offset(offset),
             key: KeyHash::new(key),
             deliver_at: at.map(TimestampMs),
@@ -151,7 +151,7 @@ mod tests {
         let jobs = [(7, 0, Some(i64::MAX)), (8, u64::MAX, None), (900, 1, Some(-5))].map(job);
         let contents = Contents { has_keys: true, has_times: true };
         let page = Page { first: Offset(7), contents, jobs: jobs.into() };
-        let stamp = Stamp {
+        let stamp = PageMetadata {
             leader_epoch: LeaderEpoch(3),
             seed: [1; 16],
             longest_delay: Some((9, Offset(7))),

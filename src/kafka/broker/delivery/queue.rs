@@ -1,11 +1,11 @@
 //! One loaded share-partition: its state machine behind a lock, and the requests that wait for it.
 
-use super::ahead::Ahead;
+use super::ahead::ReadAhead;
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
 use super::hazards::Hazards;
 use super::memory::Account;
-use super::state::{Ack, Owner, Policy, ReceiptAck, Redemption, SharePartition, Stored};
+use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, pages, read, stored};
@@ -136,7 +136,7 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Polic
 }
 
 /// Whether the topic is read-only, as during a copy. This cluster must not give up its jobs yet.
-pub(super) fn is_being_copied(image: &purlin_metadata::Image, partition: &Partition) -> bool {
+pub(super) fn is_read_only(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().read_only_reason(topic.as_str()).is_some()
         || image.running_restore(topic).is_some()
@@ -238,7 +238,7 @@ impl Queue {
         let seed = stamps().next().map_or_else(rng::id_bytes, |stamp| stamp.seed);
         let delays = stamps().filter_map(|stamp| stamp.longest_delay);
         let longest_delay = delays.filter(|(_, offset)| settings.delays && *offset >= start).max();
-        let is_copy = is_being_copied(&host.metadata.image(), &partition);
+        let is_copy = is_read_only(&host.metadata.image(), &partition);
         let log = Arc::clone(&partition);
         let now_ms = host.clock.monotonic_ms();
         let load = move || {
@@ -281,7 +281,7 @@ impl Queue {
             was_idle: AtomicBool::new(true),
             turn: tokio::sync::Mutex::new(read::Reader {
                 sizes: read::Sizes::default(),
-                ahead: Ahead::default(),
+                ahead: ReadAhead::default(),
                 recent: Recent::new(Arc::clone(&delivery.batch_memory)),
             }),
             waiters: Arc::default(),
@@ -403,15 +403,18 @@ impl Queue {
 
     /// Applies acknowledgements by receipt, and waits until each is stored or lost. It always calls
     /// the store, because a deposed leader does not know its successor's receipts.
-    pub(crate) async fn redeem(&self, acks: &[ReceiptAck]) -> Result<Vec<Redemption>, Error> {
-        let mut results = vec![Redemption::Undecided; acks.len()];
-        while results.contains(&Redemption::Undecided) {
+    pub(crate) async fn acknowledge_receipts(
+        &self,
+        acks: &[ReceiptAck],
+    ) -> Result<Vec<ReceiptAckResult>, Error> {
+        let mut results = vec![ReceiptAckResult::Undecided; acks.len()];
+        while results.contains(&ReceiptAckResult::Undecided) {
             let ticket = {
                 let all = acks.iter().cloned().zip(&mut results);
                 let (open, slots): (Vec<_>, Vec<_>) =
-                    all.filter(|(_, result)| **result == Redemption::Undecided).unzip();
+                    all.filter(|(_, result)| **result == ReceiptAckResult::Undecided).unzip();
                 let mut inner = self.current()?;
-                let found = inner.state.redeem(&open, self.clock.monotonic_ms())?;
+                let found = inner.state.acknowledge_receipts(&open, self.clock.monotonic_ms())?;
                 slots.into_iter().zip(found).for_each(|(slot, result)| *slot = result);
                 inner.ticket()
             };

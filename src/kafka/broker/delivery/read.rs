@@ -1,9 +1,9 @@
 //! Reads the log for a fetch, and offers the batches to the state machine.
 
-use super::ahead::Ahead;
+use super::ahead::ReadAhead;
 use super::batches::{Parsed, Read};
 use super::queue::{Inner, Queue};
-use super::state::{Acquired, Batch, Owner, Scan, Take};
+use super::state::{Acquired, Acquisition, Batch, Owner, Scan};
 use super::unpacked::{self, Recent, Unpacked};
 use super::{Error, decode};
 use crate::limits::delivery::{
@@ -35,7 +35,7 @@ pub(crate) struct Limits<'a> {
 
 /// What a fetch got from one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct FetchedRecords {
     /// The batches that hold the acquired records.
     pub(crate) batches: Bytes,
     pub(crate) acquired: Vec<Acquired>,
@@ -46,7 +46,7 @@ pub(crate) struct Taken {
     pub(crate) has_more: bool,
     /// Whether the fetch got no records because the next ones are being downloaded from the bucket.
     pub(crate) is_downloading: bool,
-    /// Reports when the records' locks are stored. [`Queue::hand_over`] waits for it.
+    /// Reports when the records' locks are stored. [`Queue::wait_for_stored_locks`] waits for it.
     locks_stored: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
@@ -55,12 +55,12 @@ pub(crate) struct Taken {
 pub(super) struct Reader {
     pub(super) sizes: Sizes,
     pub(super) recent: Recent,
-    pub(super) ahead: Ahead,
+    pub(super) ahead: ReadAhead,
 }
 
 /// The state of one fetch while it has the exclusive turn to read the queue's log.
 struct Fetch<'a> {
-    take: Take,
+    acquisition: Acquisition,
     limits: Limits<'a>,
     reader: &'a mut Reader,
     /// The batches that hold the records acquired so far.
@@ -91,21 +91,21 @@ impl Sizes {
     }
 }
 
-/// The offsets that `take` should scan now.
-fn unread(inner: &Inner, take: &Take) -> Option<Range<Offset>> {
-    inner.state.unread(take).filter(|offsets| offsets.start < inner.readable_end())
+/// The offsets that `acquisition` should scan now.
+fn unread(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
+    inner.state.unread(acquisition).filter(|offsets| offsets.start < inner.readable_end())
 }
 
-/// The offsets that `take` should read now.
-fn wanted(inner: &Inner, take: &Take) -> Option<Range<Offset>> {
-    inner.state.wanted(take).filter(|offsets| offsets.start < inner.readable_end())
+/// The offsets that `acquisition` should read now.
+fn wanted(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
+    inner.state.wanted(acquisition).filter(|offsets| offsets.start < inner.readable_end())
 }
 
 impl Queue {
     /// The first offset that a fetch would read now, with the isolation and the readable end.
     pub(super) fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
         let inner = self.current()?;
-        let any = Take::probe();
+        let any = Acquisition::probe();
         let wanted = wanted(&inner, &any).or_else(|| unread(&inner, &any));
         Ok(wanted.map(|offsets| (offsets.start, inner.isolation(), inner.readable_end())))
     }
@@ -170,16 +170,21 @@ impl Queue {
     }
 
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
-    pub(crate) async fn take(&self, owner: Owner, limits: Limits<'_>) -> Result<Taken, Error> {
+    pub(crate) async fn take(
+        &self,
+        owner: Owner,
+        limits: Limits<'_>,
+    ) -> Result<FetchedRecords, Error> {
         let mut reader = self.turn.lock().await;
-        reader.ahead = Ahead::default();
-        let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
+        reader.ahead = ReadAhead::default();
+        let mut acquisition =
+            Acquisition::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         let read_times = {
             let mut inner = self.current()?;
-            inner.state.begin(&mut take);
+            inner.state.begin(&mut acquisition);
             inner.reads_times()
         };
-        let mut fetch = Fetch { take, limits, reader: &mut reader, chunks: Vec::new() };
+        let mut fetch = Fetch { acquisition, limits, reader: &mut reader, chunks: Vec::new() };
         let mut has_more = self.gather(&mut fetch).await;
         if fetch.chunks.is_empty() && !read_times && self.lock().reads_times() {
             // The first delayed job has turned up, and the records around it have to be scanned.
@@ -191,20 +196,20 @@ impl Queue {
         if fetch.chunks.is_empty()
             && has_more != Ok(true)
             && limits.batch.refused().is_none()
-            && let Some(local_start) = self.end_of_remote_jobs(&fetch.take).await
+            && let Some(local_start) = self.end_of_remote_jobs(&fetch.acquisition).await
         {
             // Skip to the local jobs. Only the health report shows the bucket's error, since a
             // member that saw it would give up on the partition.
-            self.lock().state.pass_over(&mut fetch.take, local_start);
+            self.lock().state.resume_fetch_at(&mut fetch.acquisition, local_start);
             has_more = self.gather(&mut fetch).await;
         }
-        let Fetch { take, mut chunks, .. } = fetch;
+        let Fetch { acquisition, mut chunks, .. } = fetch;
         let locks_stored = {
             let mut inner = self.lock();
             // The store's task wakes at least every `CHECK_MS`, so only an earlier deadline must
             // wake it.
             let soon_ms = self.clock.monotonic_ms() + CHECK_MS.cast_signed();
-            let must_wait = inner.state.end(&take);
+            let must_wait = inner.state.end(&acquisition);
             if must_wait
                 || inner.state.needs_write()
                 || inner.state.due_at_ms().is_some_and(|at| at < soon_ms)
@@ -214,13 +219,13 @@ impl Queue {
             must_wait.then(|| inner.ticket())
         };
         let is_remote = |(offset, _, _)| self.partition.tiered().is_remote(offset);
-        Ok(Taken {
+        Ok(FetchedRecords {
             is_downloading: chunks.is_empty()
                 && self.next_read().ok().flatten().is_some_and(is_remote),
             batches: if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() },
-            acquired: take.acquired().to_vec(),
-            records: take.records(),
-            is_alone: take.is_last_attempt(),
+            acquired: acquisition.acquired().to_vec(),
+            records: acquisition.records(),
+            is_alone: acquisition.is_last_attempt(),
             has_more: has_more?,
             locks_stored,
         })
@@ -229,14 +234,15 @@ impl Queue {
     /// Runs one turn of scans and reads, and returns whether another may bring more records. It
     /// fails only if it has acquired none.
     async fn gather(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
-        let Fetch { take, limits, reader, .. } = fetch;
+        let Fetch { acquisition, limits, reader, .. } = fetch;
         // Records that are ready do not wait for later ones that cannot be read.
-        let scanned =
-            self.scan(take, unread, Some(limits.batch), &mut reader.sizes, |_, _| true).await;
+        let scanned = self
+            .scan(acquisition, unread, Some(limits.batch), &mut reader.sizes, |_, _| true)
+            .await;
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
             has_more = match self.take_more(fetch).await {
-                Ok(has_more) => has_more || fetch.take.try_again(),
+                Ok(has_more) => has_more || fetch.acquisition.try_again(),
                 Err(error) if fetch.chunks.is_empty() => return Err(error),
                 // The records that are locked already must reach their owner.
                 Err(_) => false,
@@ -251,11 +257,12 @@ impl Queue {
         Ok(has_more)
     }
 
-    /// The local log's start, if `take` waits for the bucket although fresh jobs would not have to.
-    async fn end_of_remote_jobs(&self, take: &Take) -> Option<Offset> {
+    /// The local log's start, if `acquisition` waits for the bucket although fresh jobs would not
+    /// have to.
+    async fn end_of_remote_jobs(&self, acquisition: &Acquisition) -> Option<Offset> {
         let (next, fresh) = {
             let inner = self.lock();
-            (wanted(&inner, take)?.start, inner.state.first_unknown())
+            (wanted(&inner, acquisition)?.start, inner.state.first_unknown())
         };
         let spec = OffsetSpec::EarliestLocal;
         let isolation = Isolation::ReadUncommitted;
@@ -266,7 +273,11 @@ impl Queue {
 
     /// Waits until the locks of key order and of receipts are stored. After an error, the records
     /// are free again and must not be sent.
-    pub(crate) async fn hand_over(&self, owner: Owner, taken: &mut Taken) -> Result<(), Error> {
+    pub(crate) async fn wait_for_stored_locks(
+        &self,
+        owner: Owner,
+        taken: &mut FetchedRecords,
+    ) -> Result<(), Error> {
         let Some(ticket) = taken.locks_stored.take() else { return Ok(()) };
         let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(ticket)).await;
         result.unwrap_or(Err(Error::Unavailable)).inspect_err(|_| {
@@ -280,8 +291,8 @@ impl Queue {
     /// may still name offsets.
     pub(super) async fn scan(
         &self,
-        take: &Take,
-        unread: fn(&Inner, &Take) -> Option<Range<Offset>>,
+        acquisition: &Acquisition,
+        unread: fn(&Inner, &Acquisition) -> Option<Range<Offset>>,
         limit: Option<&Arc<BatchLimit>>,
         sizes: &mut Sizes,
         mut admit: impl FnMut(&mut Scan, usize) -> bool,
@@ -289,7 +300,7 @@ impl Queue {
         for _ in 0..READS_PER_TURN_MAX {
             let (offsets, isolation, with_keys) = {
                 let inner = self.lock();
-                let Some(offsets) = unread(&inner, take) else { return Ok(false) };
+                let Some(offsets) = unread(&inner, acquisition) else { return Ok(false) };
                 (offsets, inner.isolation(), inner.settings.key_order)
             };
             let read =
@@ -300,16 +311,16 @@ impl Queue {
             sizes.learn(read.bytes.len(), &read.parse()?.batches);
             let bytes = read.bytes.len();
             let seed = with_keys.then_some(self.seed);
-            let (mut scan, remarks) =
+            let (mut scan, anomalies) =
                 self.unpack(read.is_compressed(), move || read.scan(offsets.start, seed)).await?;
             let goes_on = admit(&mut scan, bytes);
             {
                 let mut inner = self.current()?;
                 if inner.settings.key_order == with_keys {
-                    inner.state.learn(take, &scan);
+                    inner.state.learn(acquisition, &scan);
                 }
                 if inner.reads_times() {
-                    inner.hazards.note(&remarks, self.clock.monotonic_ms());
+                    inner.hazards.note(&anomalies, self.clock.monotonic_ms());
                 }
             }
             if !goes_on {
@@ -343,10 +354,10 @@ impl Queue {
 
     /// Reads once and acquires records. Returns whether another read may bring more.
     async fn take_more(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
-        let Fetch { take, limits, reader, chunks } = fetch;
+        let Fetch { acquisition, limits, reader, chunks } = fetch;
         let (offsets, isolation) = {
             let inner = self.lock();
-            let Some(offsets) = wanted(&inner, take) else { return Ok(false) };
+            let Some(offsets) = wanted(&inner, acquisition) else { return Ok(false) };
             (offsets, inner.isolation())
         };
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
@@ -381,12 +392,23 @@ impl Queue {
         let (used, has_more) = {
             let mut inner = self.current()?;
             inner.oldest_downloaded_at_ms = None;
-            let used =
-                inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
-            (used, wanted(&inner, take).is_some())
+            let used = inner.state.acquire(
+                acquisition,
+                offsets.start,
+                &batches,
+                self.clock.monotonic_ms(),
+            );
+            (used, wanted(&inner, acquisition).is_some())
         };
         let part = |at: usize| {
-            (at, unpacked::part_of(&batches[at].offsets, byte_ranges[at].len(), take.acquired()))
+            (
+                at,
+                unpacked::part_of(
+                    &batches[at].offsets,
+                    byte_ranges[at].len(),
+                    acquisition.acquired(),
+                ),
+            )
         };
         let used: Vec<_> = used.into_iter().map(part).collect();
         let chunked: Vec<_> =

@@ -3,7 +3,7 @@
 //! One call is in flight at a time. It carries all changes since the last one, so that the members
 //! of a busy partition share their writes.
 
-use super::pages::{self, Stamp};
+use super::pages::{self, PageMetadata};
 use super::queue::{Queue, Ticket};
 use super::state::{Page, Stored};
 use super::{Delivery, Error, stored};
@@ -16,7 +16,7 @@ struct Changes {
     stored: Stored,
     expired: Expired,
     pages: Vec<Page>,
-    stamp: Stamp,
+    stamp: PageMetadata,
 }
 
 enum Step {
@@ -85,7 +85,7 @@ impl Queue {
                 stored,
                 expired: inner.hazards.note_expired(expired, self.clock.now()),
                 pages: inner.state.take_pages(),
-                stamp: Stamp { leader_epoch, seed: self.seed, longest_delay },
+                stamp: PageMetadata { leader_epoch, seed: self.seed, longest_delay },
             })
         });
         // An idle queue learns of a reset or a deletion from its checks.

@@ -55,7 +55,7 @@ const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 128;
 const CONNECTION_RESPONSE_BYTES_QUEUED_MAX: usize = 1024 * 1024;
 
 /// What a connection may read next.
-pub(super) enum Next {
+pub(super) enum NextFrame {
     Request,
     /// A small frame from a client that has not logged in.
     Login {
@@ -76,11 +76,12 @@ pub(super) trait Service: Send + Sync {
     }
 
     /// What the connection may read next. It is called before each frame.
-    fn next(&self) -> Next {
-        Next::Request
+    fn next(&self) -> NextFrame {
+        NextFrame::Request
     }
 
-    /// Called before the connection closes, because a frame exceeds the limit of [`Next::Login`].
+    /// Called before the connection closes, because a frame exceeds the limit of
+    /// [`NextFrame::Login`].
     fn refused_login_frame(&self, _bytes: usize, _bytes_max: usize) {}
 
     /// The time for which no frame may be read, because of a quota.
@@ -89,7 +90,7 @@ pub(super) trait Service: Send + Sync {
     }
 
     /// Whether an idle client holds something that closing would release, such as record locks.
-    fn is_at_work(&self) -> bool {
+    fn holds_locks(&self) -> bool {
         false
     }
 
@@ -164,13 +165,13 @@ impl Queue {
 
 /// The responses of one write. The next write reuses its memory.
 #[derive(Default)]
-struct Outbox {
+struct WriteBuffer {
     output: Output,
     /// Each request, and the lease of its records.
     in_flight: SmallVec<(Queued, Option<Lease>), 1>,
 }
 
-impl Outbox {
+impl WriteBuffer {
     fn push(&mut self, response: ResponseFrame, request: Queued) {
         self.output.push(response.chunks, response.deferred);
         self.in_flight.push((request, response.lease));
@@ -196,7 +197,7 @@ pub(super) async fn run(
     }
     let budgets = FrameBudgets {
         node: options.pools.requests.clone(),
-        intake: options.pools.intake.clone(),
+        request_admission: options.pools.request_admission.clone(),
         batch_sizes: options.pools.batch_sizes,
         connection: Budget::new(limits::CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX),
         is_ordered: waiting.is_none(),
@@ -244,9 +245,9 @@ async fn read_requests(
     let mut sends_large_batch = false;
     loop {
         let login_bytes_max = match service.next() {
-            Next::Request => None,
-            Next::Login { bytes_max } => Some(bytes_max),
-            Next::Close(why) => return Some(why),
+            NextFrame::Request => None,
+            NextFrame::Login { bytes_max } => Some(bytes_max),
+            NextFrame::Close(why) => return Some(why),
         };
         let next = async {
             if sends_large_batch {
@@ -268,7 +269,7 @@ async fn read_requests(
         };
         let mut frame = match frame {
             Ok(frame) => frame,
-            Err(FrameError::Idle(_)) if service.is_at_work() => continue,
+            Err(FrameError::Idle(_)) if service.holds_locks() => continue,
             Err(error) => {
                 if let FrameError::Length { length: length @ 0.., max } = error
                     && login_bytes_max.is_some()
@@ -334,7 +335,7 @@ async fn write_responses(
     backlog: &Backlog,
 ) -> io::Result<()> {
     let mut next = queue.next().await;
-    let mut outbox = Outbox::default();
+    let mut outbox = WriteBuffer::default();
     while let Some(mut first) = next.take() {
         outbox.push(first.take_response().await, first);
         // Whatever is ready too goes out with the same write.
@@ -405,7 +406,7 @@ async fn eviction(
             let before = left.load(Relaxed);
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
             let now = left.load(Relaxed);
-            if watch.must_yield(before - now, now, backlog.responses.held()) {
+            if watch.is_too_slow(before - now, now, backlog.responses.held()) {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! Routes a request frame to its handler through the API table, and encodes the response.
+//! Routes a request frame to its handler through the API table.
 //!
 //! Invariants:
 //! - A request with an unsupported API or version, or a malformed body, closes the connection,
@@ -111,7 +111,7 @@ impl Service for Requests {
         frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
     }
 
-    fn is_at_work(&self) -> bool {
+    fn holds_locks(&self) -> bool {
         self.shares.has_locks()
     }
 

@@ -21,7 +21,7 @@ pub(super) struct ProduceFailure {
     pub(super) message: Option<String>,
     /// Errors of single records, by their index in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
-    /// If there are too many idempotency keys, the age of the one whose expiry will make room.
+    /// If there are too many idempotency keys, the age of the one whose expiry will free a slot.
     pub(super) key_age_ms: Option<u32>,
 }
 

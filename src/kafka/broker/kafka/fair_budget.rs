@@ -48,15 +48,15 @@ mod tests {
     async fn served_before(owner: &str, bytes: usize) -> usize {
         let budget = FairBudget::new(MIB);
         let held = budget.take("crowd", MIB).await;
-        let mut crowd = Vec::from_iter((0..20).map(|_| budget.take("crowd", MIB).boxed()));
-        for waiter in &mut crowd {
+        let mut backlog = Vec::from_iter((0..20).map(|_| budget.take("crowd", MIB).boxed()));
+        for waiter in &mut backlog {
             assert!(futures::poll!(waiter).is_pending());
         }
         let mut later = budget.take(owner, bytes).boxed();
         drop(held);
         let mut served = 0;
         while futures::poll!(&mut later).is_pending() {
-            drop(crowd.remove(0).await);
+            drop(backlog.remove(0).await);
             served += 1;
         }
         served

@@ -52,7 +52,7 @@ pub(super) type PartitionKey = (TopicRef, PartitionIndex);
 
 /// What the client wants of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct PartitionRequest {
     /// Where to read from.
     pub(super) fetch_offset: Offset,
     /// Bytes of this partition at most.
@@ -65,7 +65,7 @@ pub(super) struct Wanted {
 
 /// What the response for one partition held, as far as sessions care.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ResponseSummary {
     /// High watermark in the response.
     pub(super) high_watermark: Offset,
     /// Log start offset in the response.
@@ -91,7 +91,7 @@ pub(super) struct SessionRequest {
     /// Whether topics are named by id.
     pub(super) uses_topic_ids: bool,
     /// Partitions to fetch: all, or those that were added or changed.
-    pub(super) wanted: Vec<(PartitionKey, Wanted)>,
+    pub(super) wanted: Vec<(PartitionKey, PartitionRequest)>,
     /// Partitions to fetch no longer.
     pub(super) forgotten: Vec<PartitionKey>,
 }
@@ -114,7 +114,7 @@ pub(super) enum SessionError {
 #[derive(Debug)]
 pub(super) struct Plan {
     /// What to fetch, in order. An incremental fetch starts empty; see [`SessionCache::select`].
-    pub(super) wanted: Vec<(PartitionKey, Wanted)>,
+    pub(super) wanted: Vec<(PartitionKey, PartitionRequest)>,
     /// The partitions of the fetch, selected or not.
     pub(super) partition_count: usize,
     pub(super) watch: Arc<Watch>,
@@ -122,7 +122,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    fn whole(wanted: Vec<(PartitionKey, Wanted)>, kind: PlanKind) -> Self {
+    fn whole(wanted: Vec<(PartitionKey, PartitionRequest)>, kind: PlanKind) -> Self {
         let wanted = last_of_each(wanted);
         Self { partition_count: wanted.len(), wanted, watch: Arc::default(), kind }
     }
@@ -188,7 +188,7 @@ struct Ordered {
 
 #[derive(Debug, Clone, Copy)]
 struct Cached {
-    wanted: Wanted,
+    wanted: PartitionRequest,
     /// The high watermark that the client was last sent. `NONE` forces a response.
     high_watermark: Offset,
     log_start_offset: Offset,
@@ -213,7 +213,7 @@ impl Ordered {
     }
 
     /// As [`Cached::note`]. A partition with records is served last next time.
-    fn note(&mut self, key: &PartitionKey, seen: &Seen) -> bool {
+    fn note(&mut self, key: &PartitionKey, seen: &ResponseSummary) -> bool {
         let Some((rank, cached)) = self.by_key.get_mut(key) else { return true };
         if seen.has_records {
             *rank = self.next_rank;
@@ -223,7 +223,7 @@ impl Ordered {
     }
 
     /// The due partitions, in serving order.
-    fn wanted(&self, due: &Due) -> Vec<(PartitionKey, Wanted)> {
+    fn wanted(&self, due: &Due) -> Vec<(PartitionKey, PartitionRequest)> {
         let mut found: SmallVec<_, 16> = match due {
             Due::All => self.by_key.iter().collect(),
             Due::Only(keys) => {
@@ -237,7 +237,7 @@ impl Ordered {
 
 impl Cached {
     /// Records a response. Returns whether the client must be sent it.
-    fn note(&mut self, seen: &Seen) -> bool {
+    fn note(&mut self, seen: &ResponseSummary) -> bool {
         let changed = self.high_watermark != seen.high_watermark
             || self.log_start_offset != seen.log_start_offset;
         // After an error the next response counts as changed, so that the client sees the recovery.
@@ -291,7 +291,7 @@ impl SessionCache {
 
     /// The due partitions of an incremental fetch. It is empty for other fetches, whose plan lists
     /// all.
-    pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, Wanted)> {
+    pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, PartitionRequest)> {
         let PlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
         self.inner
             .lock()
@@ -306,14 +306,15 @@ impl SessionCache {
         &self,
         plan: Plan,
         mut responses: Vec<(PartitionKey, T)>,
-        seen: impl Fn(&T) -> Seen,
+        seen: impl Fn(&T) -> ResponseSummary,
     ) -> SessionResponse<T> {
         match plan.kind {
             PlanKind::Sessionless => {
                 SessionResponse { session_id: NO_SESSION, error: None, partitions: responses }
             }
             PlanKind::Full { principal, uses_topic_ids } => {
-                let wanted: HashMap<PartitionKey, Wanted> = plan.wanted.into_iter().collect();
+                let wanted: HashMap<PartitionKey, PartitionRequest> =
+                    plan.wanted.into_iter().collect();
                 let mut partitions = Ordered::default();
                 for (key, response) in &responses {
                     let Some(wanted) = wanted.get(key) else { continue };
@@ -439,8 +440,8 @@ impl Inner {
         Ok(Plan { wanted: Vec::new(), partition_count: after, watch, kind })
     }
 
-    /// Evicts a session to make room for one of `size` partitions: an idle one, or else an old one
-    /// that is no larger. Returns whether it found one.
+    /// Evicts a session to free capacity for one of `size` partitions: an idle one, or else an old
+    /// one that is no larger. Returns whether it found one.
     fn evict_for(&mut self, size: usize, now: Instant) -> bool {
         let age_min = Duration::from_millis(FETCH_SESSION_IDLE_MS);
         let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
@@ -463,9 +464,11 @@ impl Inner {
 }
 
 /// Removes duplicates. If a client names a partition twice, its last entry counts.
-fn last_of_each(wanted: Vec<(PartitionKey, Wanted)>) -> Vec<(PartitionKey, Wanted)> {
+fn last_of_each(
+    wanted: Vec<(PartitionKey, PartitionRequest)>,
+) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut indexes: HashMap<PartitionKey, usize> = HashMap::with_capacity(wanted.len());
-    let mut out: Vec<(PartitionKey, Wanted)> = Vec::with_capacity(wanted.len());
+    let mut out: Vec<(PartitionKey, PartitionRequest)> = Vec::with_capacity(wanted.len());
     for (key, wanted) in wanted {
         match indexes.get(&key) {
             Some(index) => out[*index].1 = wanted,

@@ -1,7 +1,8 @@
 //! Tracks which partitions of a fetch need reading, so that idle ones cost nothing.
 //!
 //! Invariant: between reads, each partition of a session is either watched or marked as changed.
-//! Whatever else can alter a response is part of the [`Basis`], and a new basis reads everything.
+//! Whatever else can alter a response is part of the [`FetchInputs`], and new inputs read
+//! everything.
 
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const FETCH_SCAN_MS_MAX: u64 = 5_000;
 
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Basis {
+pub(super) struct FetchInputs {
     /// The version of the metadata, which covers topics, leaders, racks and ACLs.
     pub(super) applied_count: u64,
     pub(super) version: i16,
@@ -46,7 +47,7 @@ pub(super) struct Watch {
     /// The names that topic ids had when the client added them. They outlive a deletion.
     names: Mutex<HashMap<PartitionKey, TopicName>>,
     /// The basis and time of the last read of all partitions.
-    scan: Mutex<Option<(Basis, Instant)>>,
+    scan: Mutex<Option<(FetchInputs, Instant)>>,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +87,7 @@ impl std::task::Wake for Changes {
 
 impl Watch {
     /// Takes the changed partitions. Without a basis, every partition is due.
-    pub(super) fn take_due(&self, basis: Option<Basis>) -> Due {
+    pub(super) fn take_due(&self, basis: Option<FetchInputs>) -> Due {
         let changed = self.changes.take();
         let age_max = Duration::from_millis(FETCH_SCAN_MS_MAX);
         let mut scan = self.scan.lock();
@@ -150,9 +151,9 @@ mod tests {
     use crate::kafka::fetch_session::TopicRef;
     use purlin_base::types::PartitionIndex;
 
-    fn basis(applied_count: u64) -> Option<Basis> {
+    fn basis(applied_count: u64) -> Option<FetchInputs> {
         let isolation = Isolation::ReadUncommitted;
-        Some(Basis { applied_count, version: 12, isolation, rack: "".into() })
+        Some(FetchInputs { applied_count, version: 12, isolation, rack: "".into() })
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger frame is
-//!   budgeted as it arrives (`intake`).
+//!   budgeted as it arrives (`request_admission`).
 //! - A large frame has its own buffer, so that its batches can be given their offsets and be cached
 //!   without a copy.
 //! - This module parses no more of a frame than its API key, and leaves the rest to `skim`.
@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch_size::BatchSizes;
-use super::intake::{Arrival, Intake};
+use super::intake::{PartialRequest, RequestAdmission};
 use super::{apis, skim};
 use crate::limits;
 use crate::limits::quorum::FRAME_STEP_BYTES;
@@ -84,7 +84,8 @@ pub(super) struct Frame {
     pub(super) bytes: Bytes,
     /// The request's leases, which are held until the response is written.
     pub(super) leases: Leases,
-    /// The lease from [`Intake::admit_estimated`], which is held until the request is handled.
+    /// The lease from [`RequestAdmission::admit_estimated`], which is held until the request is
+    /// handled.
     pub(super) admission: Option<Lease>,
 }
 
@@ -94,7 +95,7 @@ pub(super) struct FrameBudgets {
     /// The request budget that all connections of the node share.
     pub(super) node: Budget,
     /// The part of it that incomplete frames may take.
-    pub(super) intake: Intake,
+    pub(super) request_admission: RequestAdmission,
     pub(super) batch_sizes: BatchSizes,
     /// The request budget of this connection alone.
     pub(super) connection: Budget,
@@ -112,7 +113,7 @@ impl FrameBudgets {
         if bytes <= limits::FRAME_BYTES_FREE {
             return None;
         }
-        Some(self.intake.admit_estimated(bytes).await)
+        Some(self.request_admission.admit_estimated(bytes).await)
     }
 }
 
@@ -196,7 +197,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         let connection = self.budgets.connection.take(length * weight).await;
         let (bytes, node, oversize) = if is_free {
-            let node = self.budgets.intake.admit_small(&self.budgets.node, length * weight).await;
+            let node = self
+                .budgets
+                .request_admission
+                .admit_small(&self.budgets.node, length * weight)
+                .await;
             // A frame that is the buffer's only owner can be given its offsets without a copy.
             let bytes = match first_read == LENGTH_BYTES + length {
                 true => std::mem::take(&mut self.buffer),
@@ -235,20 +240,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         weight: usize,
         is_estimated: bool,
     ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
-        let FrameBudgets { node, intake, batch_sizes, .. } = &self.budgets;
+        let FrameBudgets { node, request_admission, batch_sizes, .. } = &self.budgets;
         let announced = Mutant::BudgetByAnnouncedLength.is_active();
         let mut lease = node.take(if announced { length * weight } else { 0 }).await;
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max
             + Duration::from_secs((length / FRAME_BYTES_PER_SECOND_MIN) as u64);
         let mut frame = BytesMut::new();
-        let mut arrival = Arrival::default();
+        let mut arrival = PartialRequest::default();
         // `unwanted` counts the next unread bytes that belong to an oversized, discarded batch.
         let mut unread = length;
         let mut unwanted = 0;
         while unread > 0 {
             let step = FRAME_STEP_BYTES.min(if unwanted > 0 { unwanted } else { unread });
-            if unwanted == 0 && intake.admit(&mut arrival, step * weight).await {
+            if unwanted == 0 && request_admission.admit(&mut arrival, step * weight).await {
                 lease.merge(node.take(step * weight).await);
             }
             let end = frame.len() + step;
@@ -263,7 +268,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             frame.put((&mut self.buffer).take(step));
             let deadline = Instant::now() + time_left;
-            let mut eviction = pin!(intake.eviction(arrival.oversize.is_some(), is_estimated));
+            let mut eviction =
+                pin!(request_admission.eviction(arrival.oversize.is_some(), is_estimated));
             while frame.len() < end {
                 let missing = end - frame.len();
                 let until = deadline.min(Instant::now() + self.options.stall_max);

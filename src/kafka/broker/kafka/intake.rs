@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The share of a node's request budget that incomplete requests may take. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct Intake {
+pub(super) struct RequestAdmission {
     share: Budget,
     /// A single permit, whose holder may exceed the share, so that one request can always finish.
     overdraft: Budget,
@@ -28,9 +28,9 @@ pub(super) struct Intake {
     estimated: FairBudget,
 }
 
-/// One request's part of the intake, until it is complete.
+/// One request's part of the admission budget, until it is complete.
 #[derive(Debug, Default)]
-pub(super) struct Arrival {
+pub(super) struct PartialRequest {
     steps: Vec<Lease>,
     overdraft: Option<Lease>,
     admitted: usize,
@@ -38,7 +38,7 @@ pub(super) struct Arrival {
     pub(super) oversize: Option<Lease>,
 }
 
-impl Intake {
+impl RequestAdmission {
     pub(super) fn new(share: usize, largest: usize) -> Self {
         let [overdraft, oversize] = [1, 1].map(Budget::new);
         Self {
@@ -51,7 +51,8 @@ impl Intake {
         }
     }
 
-    /// Sizes the intake so that `budget` keeps enough for the overdraft and for complete requests.
+    /// Sizes the admission budget so that `budget` keeps enough for the overdraft and for complete
+    /// requests.
     pub(super) fn within(budget: usize) -> Self {
         let largest = budget / 64 * 25;
         Self::new(budget - largest - budget / 32, largest)
@@ -72,7 +73,7 @@ impl Intake {
 
     /// Waits until a request may grow by `bytes`. Returns whether the caller must reserve them in
     /// the node's budget.
-    pub(super) async fn admit(&self, arrival: &mut Arrival, bytes: usize) -> bool {
+    pub(super) async fn admit(&self, arrival: &mut PartialRequest, bytes: usize) -> bool {
         arrival.admitted += bytes;
         if arrival.admitted > self.largest {
             if arrival.oversize.is_none() {

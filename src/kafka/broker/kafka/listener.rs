@@ -72,7 +72,7 @@ impl AcceptRate {
 
 /// Counts connections by address.
 #[derive(Debug)]
-struct Census {
+struct ConnectionCounts {
     counts: Mutex<Counts>,
     metrics: Arc<Metrics>,
 }
@@ -85,19 +85,19 @@ struct Counts {
 
 /// One counted connection, until dropped.
 #[derive(Debug)]
-struct Counted {
-    census: Arc<Census>,
+struct CountedConnection {
+    owner: Arc<ConnectionCounts>,
     address: IpAddr,
 }
 
-impl Census {
+impl ConnectionCounts {
     /// Counts one more connection, unless a cap is reached.
     fn admit(
         self: &Arc<Self>,
         peer: SocketAddr,
         caps: ConnectionCaps,
         descriptors: usize,
-    ) -> Option<Counted> {
+    ) -> Option<CountedConnection> {
         let address = peer.ip().to_canonical();
         let mut counts = self.counts.lock();
         let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
@@ -108,13 +108,13 @@ impl Census {
         counts.total += 1;
         counts.by_address.insert(address, of_address + 1);
         Metrics::set(&self.metrics.connections_open, counts.total as u64);
-        Some(Counted { census: Arc::clone(self), address })
+        Some(CountedConnection { owner: Arc::clone(self), address })
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
-        let mut counts = self.census.counts.lock();
+        let mut counts = self.owner.counts.lock();
         counts.total -= 1;
         match counts.by_address.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,
@@ -122,7 +122,7 @@ impl Drop for Counted {
                 counts.by_address.remove(&self.address);
             }
         }
-        Metrics::set(&self.census.metrics.connections_open, counts.total as u64);
+        Metrics::set(&self.owner.metrics.connections_open, counts.total as u64);
     }
 }
 
@@ -139,7 +139,7 @@ pub(super) async fn accept_all<F, S>(
     F: Fn(usize, TcpStream, SocketAddr) -> S,
     S: Future<Output = ()> + Send + 'static,
 {
-    let census = Arc::new(Census { counts: Mutex::default(), metrics });
+    let counts = Arc::new(ConnectionCounts { counts: Mutex::default(), metrics });
     // This channel closes once every connection has dropped its sender.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let refusal_reported = AtomicBool::new(false);
@@ -159,7 +159,7 @@ pub(super) async fn accept_all<F, S>(
         };
         let caps = caps(peer.ip());
         let descriptors = descriptors();
-        let Some(counted) = census.admit(peer, caps, descriptors) else {
+        let Some(counted) = counts.admit(peer, caps, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
             if !refusal_reported.swap(true, Ordering::Relaxed) {
                 purlin_base::warn!(%peer, ?caps, descriptors, "connection refused: too many are open");
@@ -255,13 +255,14 @@ mod tests {
     fn connections_are_counted_in_all_and_by_address() {
         let caps = ConnectionCaps { total: 3, per_address: 2, per_second: 1 };
         let metrics = Arc::new(Metrics::default());
-        let census = Arc::new(Census { counts: Mutex::default(), metrics: Arc::clone(&metrics) });
-        let admit = |text: &str| census.admit(text.parse().expect("an address"), caps, usize::MAX);
+        let counts =
+            Arc::new(ConnectionCounts { counts: Mutex::default(), metrics: Arc::clone(&metrics) });
+        let admit = |text: &str| counts.admit(text.parse().expect("an address"), caps, usize::MAX);
 
-        let a = admit("10.0.0.1:1").expect("room");
-        let b = admit("[::ffff:10.0.0.1]:2").expect("room");
+        let a = admit("10.0.0.1:1").expect("a free slot");
+        let b = admit("[::ffff:10.0.0.1]:2").expect("a free slot");
         assert!(admit("10.0.0.1:3").is_none(), "the same address, however it is written");
-        let _c = admit("10.0.0.2:1").expect("room");
+        let _c = admit("10.0.0.2:1").expect("a free slot");
         assert!(admit("10.0.0.3:1").is_none(), "all are in use");
         drop(a);
         assert!(admit("10.0.0.3:1").is_some());

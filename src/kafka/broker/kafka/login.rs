@@ -7,7 +7,7 @@ use super::broker::Broker;
 use super::connection::{self, ConnectionOptions};
 use super::deletions::UserDeletions;
 use super::dispatch::Requests;
-use super::sasl::Gate;
+use super::sasl::LoginGate;
 use crate::limits::login::{LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX};
 use purlin_base::env::repoll::repolled;
 use purlin_base::env::shutdown::Shutdown;
@@ -130,7 +130,7 @@ impl Port {
             requests.authenticate(principal, TokenGroups::default());
         }
         let pending = pending.filter(|_| listener.sasl.is_some());
-        let gate = Gate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
+        let gate = LoginGate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
         let expiry = async {
             let why = overdue.await;
             // A delayed refusal may take longer than a login, but can still be evicted.

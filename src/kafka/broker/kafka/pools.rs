@@ -3,7 +3,7 @@
 use super::batch_size::BatchSizes;
 use super::builders::Builders;
 use super::decoders::{Decoders, builder_threads};
-use super::intake::Intake;
+use super::intake::RequestAdmission;
 use super::responses::Responses;
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_base::env::budget::Budget;
@@ -21,7 +21,7 @@ pub struct Pools {
     /// The memory that a request holds until its response is written.
     pub(super) requests: Budget,
     /// The part of it that incomplete requests may take.
-    pub(super) intake: Intake,
+    pub(super) request_admission: RequestAdmission,
     /// The memory for responses on their way out.
     pub(super) responses: Responses,
     pub(super) builders: Builders,
@@ -51,7 +51,7 @@ impl Pools {
     pub fn new(budget: MemoryBudget) -> Self {
         Self {
             requests: Budget::new(budget.share(Pool::REQUESTS)),
-            intake: Intake::within(budget.share(Pool::REQUESTS)),
+            request_admission: RequestAdmission::within(budget.share(Pool::REQUESTS)),
             responses: Responses::new(budget.share(Pool::RESPONSES)),
             builders: Builders::new(builder_threads()),
             items_max: usize::try_from(budget.bytes() / BUDGET_BYTES_PER_ITEM)
@@ -80,7 +80,7 @@ impl Pools {
 
     /// Resolves once requests wait for memory that nobody gives back.
     pub(super) async fn request_stagnation(&self, is_oversize: bool) {
-        self.intake.stagnation(&self.requests, is_oversize).await;
+        self.request_admission.stagnation(&self.requests, is_oversize).await;
     }
 
     /// Notes that a connection is closed because its response got no memory, and returns the

@@ -206,7 +206,7 @@ impl<'a> Mode<'a> {
 
     /// The node to present as the leader, if read-only mode decides that. `held` is the local
     /// replica, and `turn` comes from [`Self::next_turn`].
-    pub(super) fn stand_in(
+    pub(super) fn stand_in_leader(
         &self,
         state: &state::Partition,
         held: Option<&Partition>,
@@ -255,7 +255,7 @@ impl<'a> Mode<'a> {
     /// Records a fetch at the local end, and returns whether the client has waited there for long
     /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the
     /// end.
-    pub(super) fn has_lingered(&self, name: &TopicPartition, offset: Offset) -> bool {
+    pub(super) fn has_waited_at_end(&self, name: &TopicPartition, offset: Offset) -> bool {
         if !self.is_without_quorum() {
             return false;
         }

@@ -142,7 +142,7 @@ impl Watch<'_> {
 
     /// Whether a reader is too slow while others need its memory. It took `sent` bytes in the last
     /// step, has `left` to go, and its connection has `queued`.
-    pub(super) fn must_yield(&mut self, sent: usize, left: usize, queued: usize) -> bool {
+    pub(super) fn is_too_slow(&mut self, sent: usize, left: usize, queued: usize) -> bool {
         let Responses { pool, large, modest, overdraft } = self.responses;
         let large = large.budget();
         self.debt = None;
@@ -175,7 +175,7 @@ mod tests {
         let responses = Responses::new(24 * MIB);
         let lease = responses.take(0, 40 * MIB).await;
         let mut watch = responses.watch([&lease].into_iter());
-        let mut yields = |sent| watch.must_yield(sent, 40 * MIB, 0);
+        let mut yields = |sent| watch.is_too_slow(sent, 40 * MIB, 0);
         assert!(!yields(0));
         let mut competitor = pin!(responses.take(0, 40 * MIB));
         assert!(futures::poll!(competitor.as_mut()).is_pending());
@@ -189,14 +189,14 @@ mod tests {
         let reserved = responses.reserve("a", 100 * MIB).await;
         let lease = responses.settle(Some(reserved), 30 * MIB).unwrap().unwrap();
         let mut watch = responses.watch([&lease].into_iter());
-        assert!(!watch.must_yield(0, 30 * MIB, 0), "nobody needs its memory");
+        assert!(!watch.is_too_slow(0, 30 * MIB, 0), "nobody needs its memory");
         drop(responses.reserve("a", MIB / 4).await);
         assert!(responses.try_take_some(MIB, MIB).is_some());
 
         let mut competitor = pin!(responses.reserve("b", 2 * MIB));
         assert!(futures::poll!(competitor.as_mut()).is_pending());
-        assert!(!watch.must_yield(100_000, 200_000, 0), "it is about to finish");
-        assert!(watch.must_yield(100_000, 30 * MIB, 0));
+        assert!(!watch.is_too_slow(100_000, 200_000, 0), "it is about to finish");
+        assert!(watch.is_too_slow(100_000, 30 * MIB, 0));
     }
 
     #[tokio::test]
@@ -210,7 +210,7 @@ mod tests {
         }
         let mut competitor = pin!(responses.reserve("b", MIB / 2));
         assert!(futures::poll!(competitor.as_mut()).is_pending());
-        let yields = |lease: &Lease| responses.watch([lease].into_iter()).must_yield(0, 1000, 0);
+        let yields = |lease: &Lease| responses.watch([lease].into_iter()).is_too_slow(0, 1000, 0);
         assert_eq!([&batch, &modest[0]].map(yields), [false, true]);
     }
 
@@ -231,12 +231,12 @@ mod tests {
         let charge = || responses.settle(None, 2 * MIB);
         let leases = Vec::from_iter((0..7).map(|_| charge().unwrap().unwrap()));
         let mut watch = responses.watch(leases.iter().take(1));
-        assert!(!watch.must_yield(0, MIB, 0));
+        assert!(!watch.is_too_slow(0, MIB, 0));
 
         let _overdraft = charge().unwrap();
         assert!(charge().is_err());
         assert!(responses.settle(None, RESPONSE_BYTES_FREE).is_ok(), "a heartbeat passes");
         assert!(responses.try_take_some(MIB, MIB).is_some(), "and so does a fetch");
-        assert_eq!([1000, 0].map(|sent| watch.must_yield(sent, MIB, 0)), [false, true]);
+        assert_eq!([1000, 0].map(|sent| watch.is_too_slow(sent, MIB, 0)), [false, true]);
     }
 }

@@ -4,7 +4,7 @@
 //! never changes its principal or mechanism (KIP-368). A failed login closes it, and so does the
 //! deletion of the user whose password it has used.
 
-use super::connection::{Next, Service};
+use super::connection::{NextFrame, Service};
 use super::context::Context;
 use super::dispatch::Requests;
 use super::login::{Listener, Port, Sasl};
@@ -43,7 +43,7 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The requests of one connection, behind its login.
 #[derive(Debug)]
-pub(super) struct Gate<'a> {
+pub(super) struct LoginGate<'a> {
     requests: Requests,
     port: &'a Arc<Port>,
     context: &'a Context,
@@ -100,7 +100,7 @@ enum Reply {
     Close(&'static str),
 }
 
-impl Service for Gate<'_> {
+impl Service for LoginGate<'_> {
     fn opened(&self, socket: &Arc<OwnedWriteHalf>) {
         self.requests.opened(socket);
     }
@@ -109,21 +109,21 @@ impl Service for Gate<'_> {
         self.requests.outlives_peer(frame)
     }
 
-    fn is_at_work(&self) -> bool {
-        self.requests.is_at_work()
+    fn holds_locks(&self) -> bool {
+        self.requests.holds_locks()
     }
 
     fn muted_for(&self) -> Option<Duration> {
         self.requests.muted_for()
     }
 
-    fn next(&self) -> Next {
-        let Some(sasl) = &self.listener.sasl else { return Next::Request };
+    fn next(&self) -> NextFrame {
+        let Some(sasl) = &self.listener.sasl else { return NextFrame::Request };
         let mut state = self.state.lock();
         match state.closing.take() {
-            Some(why) => Next::Close(why),
-            None if state.session.is_some() => Next::Request,
-            None => Next::Login { bytes_max: sasl.settings.frame_bytes_max },
+            Some(why) => NextFrame::Close(why),
+            None if state.session.is_some() => NextFrame::Request,
+            None => NextFrame::Login { bytes_max: sasl.settings.frame_bytes_max },
         }
     }
 
@@ -161,7 +161,7 @@ fn respond<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcom
     Outcome::ResponseFrame(ResponseFrame { chunks, ..ResponseFrame::default() })
 }
 
-impl<'a> Gate<'a> {
+impl<'a> LoginGate<'a> {
     pub(super) fn new(
         requests: Requests,
         port: &'a Arc<Port>,

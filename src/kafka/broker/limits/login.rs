@@ -6,7 +6,8 @@ use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;
 
 /// Refusals that a listener delays for one address, until the allowed rate of failed logins has
-/// room for them. This many clients can retry an outdated password without delaying a valid login.
+/// capacity for them. This many clients can retry an outdated password without delaying a valid
+/// login.
 pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;
 
 /// Time that a login of a throttled address waits for its turn.

@@ -74,37 +74,37 @@ impl DeliveryChecker {
         [&self.accepted, &self.lettered, &self.removed].iter().any(|set| set.contains(&offset))
     }
 
-    pub(super) fn deliver(&mut self, it: &Delivery) -> CheckResult {
-        let Delivery { leader, member, offset, until_ms, .. } = *it;
+    pub(super) fn deliver(&mut self, delivery: &Delivery) -> CheckResult {
+        let Delivery { leader, member, offset, until_ms, .. } = *delivery;
         let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
-        if self.is_held(leader, offset, it.now_ms) {
+        if self.is_held(leader, offset, delivery.now_ms) {
             return Err(format!("{offset} has two owners under one leader"));
         }
         if self
-            .live_receipt(offset, it.now_ms)
-            .is_some_and(|receipt| receipt.step < it.requested_in)
+            .live_receipt(offset, delivery.now_ms)
+            .is_some_and(|receipt| receipt.step < delivery.requested_in)
         {
             return Err(format!("{offset} has two owners, one with a receipt"));
         }
-        if self.confirmed.get(&offset).is_some_and(|step| *step < it.requested_in) {
+        if self.confirmed.get(&offset).is_some_and(|step| *step < delivery.requested_in) {
             return Err(format!("{offset} returned after its accept was confirmed"));
         }
-        if self.delays.get(&offset).is_some_and(|at| it.now_ms < *at) {
+        if self.delays.get(&offset).is_some_and(|at| delivery.now_ms < *at) {
             return Err(format!("{offset} was delivered before its time"));
         }
         if self.is_ordered && key.is_some() && !self.removed.contains(&offset) {
             let mut held = self
                 .claims
                 .iter()
-                .filter(|(_, claim)| !claim.is_over && claim.until_ms > it.now_ms);
+                .filter(|(_, claim)| !claim.is_over && claim.until_ms > delivery.now_ms);
             if let Some(((_, other), _)) = held.find(|((_, at), _)| self.records[at] == key) {
                 return Err(format!("{offset} was delivered during a lock on {other} of its key"));
             }
             let same = self.records.iter().filter(|(at, other)| **at != offset && **other == key);
             for (&other, _) in same {
                 let was_delivered =
-                    self.delivered.get(&other).is_some_and(|at| *at < it.requested_in);
-                if self.is_held(leader, other, it.now_ms) {
+                    self.delivered.get(&other).is_some_and(|at| *at < delivery.requested_in);
+                if self.is_held(leader, other, delivery.now_ms) {
                     return Err(format!("{offset} is in flight beside {other} of its key"));
                 } else if other < offset
                     && !self.is_resolved(other)
@@ -116,7 +116,7 @@ impl DeliveryChecker {
                 }
             }
         }
-        self.delivered.entry(offset).or_insert(it.step);
+        self.delivered.entry(offset).or_insert(delivery.step);
         self.claims.insert(
             (leader, offset),
             Claim { member, until_ms, is_pending: false, is_over: false },
@@ -130,12 +130,16 @@ impl DeliveryChecker {
             .filter(|receipt| receipt.until_ms > Some(now_ms) && !self.is_resolved(offset))
     }
 
-    pub(super) fn issue_receipt(&mut self, it: &Delivery) -> CheckResult {
-        if self.live_receipt(it.offset, it.now_ms).is_some() {
-            return Err(format!("{} has two owners with receipts", it.offset));
+    pub(super) fn issue_receipt(&mut self, delivery: &Delivery) -> CheckResult {
+        if self.live_receipt(delivery.offset, delivery.now_ms).is_some() {
+            return Err(format!("{} has two owners with receipts", delivery.offset));
         }
-        let receipt = Receipt { holder: it.member, step: it.step, until_ms: Some(it.until_ms) };
-        self.receipts.insert(it.offset, receipt);
+        let receipt = Receipt {
+            holder: delivery.member,
+            step: delivery.step,
+            until_ms: Some(delivery.until_ms),
+        };
+        self.receipts.insert(delivery.offset, receipt);
         Ok(())
     }
 

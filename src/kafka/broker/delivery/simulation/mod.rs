@@ -13,7 +13,7 @@ use purlin_base::types::mutant::Mutant;
 use redrive::Redrives;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use world::{Defence, RARE, World};
+use world::{RARE, Safeguard, World};
 
 const SEEDS: u64 = 300;
 
@@ -65,15 +65,15 @@ fn every_planted_share_bug_is_found() {
 
 #[test]
 fn a_letter_repeats_without_any_one_of_its_defences() {
-    for defence in [Defence::Hold, Defence::Fence, Defence::Seal] {
+    for safeguard in [Safeguard::Hold, Safeguard::Fence, Safeguard::Seal] {
         let repeats = |seed: &u64| {
             let mut world = World::new(*seed);
-            world.omitted = Some(defence);
+            world.omitted = Some(safeguard);
             world.run().is_err_and(|violation| violation.contains("two dead letters"))
         };
         let seed = (1..=10 * SEEDS).find(repeats);
-        println!("without {defence:?}: seed {seed:?}");
-        assert!(seed.is_some(), "no seed needs {defence:?}");
+        println!("without {safeguard:?}: seed {seed:?}");
+        assert!(seed.is_some(), "no seed needs {safeguard:?}");
     }
 }
 
@@ -81,7 +81,7 @@ fn a_letter_repeats_without_any_one_of_its_defences() {
 fn a_planned_move_breaks_key_order_without_stored_locks() {
     let breaks = |seed| {
         let mut world = World::new(seed);
-        world.omitted = Some(Defence::StoredLocks);
+        world.omitted = Some(Safeguard::StoredLocks);
         world.run().is_err_and(|violation| violation.contains("during a lock"))
     };
     assert!((1..=SEEDS).any(breaks));
@@ -92,9 +92,9 @@ fn a_redrive_repeats_a_job_without_any_one_of_its_defences() {
     let letters = Vec::from_iter((0..40).map(|at| Some(Offset(at))));
     for omitted in [
         None,
-        Some(Defence::OmittedLetters),
-        Some(Defence::FencedClose),
-        Some(Defence::FencedBatch),
+        Some(Safeguard::OmittedLetters),
+        Some(Safeguard::FencedClose),
+        Some(Safeguard::FencedBatch),
     ] {
         let run = |seed| {
             let mut redrives = Redrives::default();

@@ -1,8 +1,9 @@
 //! Redrives of one dead-letter partition, by the client's own rules. Runs overlap and are killed at
-//! any step, their batches arrive late, records become invalid meanwhile, and the cluster is copied.
+//! any step, their batches arrive late, records become invalid meanwhile, and the cluster is
+//! copied.
 
 use super::checker::CheckResult;
-use super::world::Defence;
+use super::world::Safeguard;
 use purlin_admin_api::redrive::{Attempt, Done, Intent, Producer, Step};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
@@ -31,7 +32,8 @@ type Letters<'a> = &'a [Option<Offset>];
 #[derive(Default)]
 pub(super) struct Redrives {
     runs: Vec<Run>,
-    /// The ledger: its producer id and epoch, the text of the intent, and the letters that are done.
+    /// The ledger: its producer id and epoch, the text of the intent, and the letters that are
+    /// done.
     id: i64,
     epoch: i16,
     intent: String,
@@ -45,7 +47,7 @@ pub(super) struct Redrives {
     sent: BTreeSet<Offset>,
     /// The highest epoch that the source has seen of each producer id.
     highest: BTreeMap<ProducerId, i16>,
-    pub(super) omitted: Option<Defence>,
+    pub(super) omitted: Option<Safeguard>,
     /// For the world: the records to append to the source, and the rare states.
     pub(super) jobs: Vec<Offset>,
     pub(super) reached: Vec<&'static str>,
@@ -140,7 +142,7 @@ impl Redrives {
         });
         run.phase = match run.phase {
             Phase::ReadIntent => {
-                let forgets = self.omitted == Some(Defence::OmittedLetters);
+                let forgets = self.omitted == Some(Safeguard::OmittedLetters);
                 let text = self.intent.split(',').next().filter(|_| forgets);
                 Phase::ReadDone(Intent::parse(text.unwrap_or(&self.intent)))
             }
@@ -174,7 +176,7 @@ impl Redrives {
             }
             Phase::Send(attempt) => self.send(attempt, &mut run.done, &valid)?,
             Phase::Close => {
-                if !is_fenced || self.omitted == Some(Defence::FencedClose) {
+                if !is_fenced || self.omitted == Some(Safeguard::FencedClose) {
                     self.intent.clear();
                 }
                 return Ok(());
@@ -205,7 +207,7 @@ impl Redrives {
                 return Ok(Phase::Choose);
             }
             Step::Fence => {
-                if self.omitted != Some(Defence::FencedBatch) {
+                if self.omitted != Some(Safeguard::FencedBatch) {
                     self.highest.insert(ProducerId(self.id), self.epoch);
                 }
                 attempt.fenced();

@@ -5,13 +5,13 @@ mod receipts;
 
 use super::super::deposit::is_due;
 use super::super::state::{
-    AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Stored, StoredRange, StoredState,
-    Take, is_missing,
+    AckKind, Acquisition, Batch, Mark, Owner, Policy, Route, SharePartition, Stored, StoredRange,
+    StoredState, is_missing,
 };
 use super::super::{pages, stored};
 use super::checker::{CheckResult, Delivery, DeliveryChecker};
 use super::redrive::Redrives;
-use crate::delivery::state::{KeyHash, Scan, Seen};
+use crate::delivery::state::{KeyHash, Scan, ScannedRecord};
 use bytes::Bytes;
 use purlin_admin_api::receipts::Holder;
 use purlin_base::env::rng::Seeded;
@@ -19,14 +19,14 @@ use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, Topic
 use purlin_coordinator::group::{Topic, Topics};
 use purlin_coordinator::share::pure::{self, Operation, Outcome, Store};
 use purlin_coordinator::share::{Expired, Key, StateError, Token};
-use receipts::{Receipt, Redeeming};
+use receipts::{PendingReceiptAck, Receipt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const TOPIC: TopicId = TopicId([1; 16]);
 const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
-const STAMP: pages::Stamp =
-    pages::Stamp { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
+const STAMP: pages::PageMetadata =
+    pages::PageMetadata { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
 const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
@@ -61,7 +61,7 @@ pub(super) const RARE: [&str; 24] = [
 
 /// What a run can leave out, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Defence {
+pub(super) enum Safeguard {
     /// Deletions wait for the marks.
     Hold,
     /// The store confirms each deposit.
@@ -114,8 +114,8 @@ fn owner(member: usize) -> Owner {
 
 /// A request that waits for a call to the store.
 enum Ticket {
-    Receipt(Redeeming),
-    Locks { member: usize, requested_in: u64, until_ms: i64, take: Take },
+    Receipt(PendingReceiptAck),
+    Locks { member: usize, requested_in: u64, until_ms: i64, acquisition: Acquisition },
     Fetch { member: usize, requested_in: u64 },
     Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
 }
@@ -183,7 +183,7 @@ pub(super) struct World {
     network: Vec<(usize, u64, Message)>,
     /// Deposits that arrive long after their calls have timed out.
     delayed: Vec<(usize, u64, Message)>,
-    pub(super) omitted: Option<Defence>,
+    pub(super) omitted: Option<Safeguard>,
     /// Whether member 0 stands for workers with receipts.
     has_receipts: bool,
     receipts: Vec<Receipt>,
@@ -342,7 +342,7 @@ impl World {
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
         let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
         let Stored { start, ranges, mark } = stored::of_claim(&claimed, claimed.start.unwrap());
-        let forgets_locks = self.omitted == Some(Defence::StoredLocks);
+        let forgets_locks = self.omitted == Some(Safeguard::StoredLocks);
         let ranges = ranges.map(move |range| match range.state {
             StoredState::Acquired { .. } if forgets_locks => {
                 StoredRange { state: StoredState::Available, ..range }
@@ -506,7 +506,7 @@ impl World {
         let end = self.read(from).last()?.offsets.end;
         let DeliveryChecker { records, removed, delays, .. } = &self.checker;
         let present = records.range(from.0..end.0).filter(|(at, _)| !removed.contains(at));
-        let seen = |(at, key): (&i64, &Option<u64>)| Seen {
+        let seen = |(at, key): (&i64, &Option<u64>)| ScannedRecord {
             offset: Offset(*at),
             key: key.and_then(|key| KeyHash::new(key + 1)),
             deliver_at: delays.get(at).copied().map(TimestampMs),
@@ -518,24 +518,25 @@ impl World {
         let Some((member, requested_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
         let count = 1 + self.below(8) as i64;
         let is_exact = self.random.chance(50);
-        let mut take = Take::new(owner(member), count, is_exact, self.random.chance(90));
+        let mut acquisition =
+            Acquisition::new(owner(member), count, is_exact, self.random.chance(90));
         let now_ms = self.now_ms;
         let end = Offset(self.log_end);
-        self.leader(id).state.begin(&mut take);
+        self.leader(id).state.begin(&mut acquisition);
         if self.has_faults && self.step.is_multiple_of(11) {
             let state = &mut self.leader(id).state;
-            state.pass_over(&mut take, state.first_unknown());
+            state.resume_fetch_at(&mut acquisition, state.first_unknown());
             self.reach("a fetch passes unreadable jobs");
         }
         while let Some(scan) =
-            self.leader(id).state.unread(&take).and_then(|unread| self.scan(unread.start))
+            self.leader(id).state.unread(&acquisition).and_then(|unread| self.scan(unread.start))
         {
-            self.leader(id).state.learn(&take, &scan);
+            self.leader(id).state.learn(&acquisition, &scan);
         }
         if self.leader(id).state.is_full(end) {
             self.reach("too many records wait");
         }
-        while let Some(wanted) = self.leader(id).state.wanted(&take) {
+        while let Some(wanted) = self.leader(id).state.wanted(&acquisition) {
             if wanted.start.0 < self.log_start {
                 return Err(format!("a read at {} is below the log start", wanted.start));
             }
@@ -544,21 +545,21 @@ impl World {
             if batches.is_empty() {
                 break;
             }
-            self.leader(id).state.acquire(&mut take, wanted.start, &batches, now_ms);
+            self.leader(id).state.acquire(&mut acquisition, wanted.start, &batches, now_ms);
         }
-        if is_exact && take.records() > count {
-            return Err(format!("{} records exceed the limit of {count}", take.records()));
+        if is_exact && acquisition.records() > count {
+            return Err(format!("{} records exceed the limit of {count}", acquisition.records()));
         }
         let until_ms = now_ms + self.policy.lock_ms;
-        let last = take
+        let last = acquisition
             .acquired()
             .iter()
             .filter(|acquired| acquired.deliveries >= self.policy.delivery_limit);
         self.checker
             .given_up
             .extend(last.flat_map(|acquired| acquired.offsets.start.0..acquired.offsets.end.0));
-        let must_wait = self.leader(id).state.end(&take);
-        let ticket = Ticket::Locks { member, requested_in, until_ms, take };
+        let must_wait = self.leader(id).state.end(&acquisition);
+        let ticket = Ticket::Locks { member, requested_in, until_ms, acquisition };
         if must_wait {
             self.leader(id).tickets.push(ticket);
         } else {
@@ -665,12 +666,12 @@ impl World {
             }
             Ticket::Receipt(redeeming) if is_ok => self.redeemed(id, redeeming),
             Ticket::Fetch { .. } | Ticket::Receipt(_) => {}
-            Ticket::Locks { member, requested_in, until_ms, take }
+            Ticket::Locks { member, requested_in, until_ms, acquisition }
                 if is_ok && until_ms > self.now_ms =>
             {
                 let step = self.step;
                 let now_ms = self.now_ms;
-                let offsets = take
+                let offsets = acquisition
                     .acquired()
                     .iter()
                     .flat_map(|acquired| acquired.offsets.start.0..acquired.offsets.end.0);
@@ -684,8 +685,8 @@ impl World {
                     until_ms,
                 }));
             }
-            Ticket::Locks { member, take, .. } => {
-                self.leader(id).state.revoke(owner(member), take.acquired());
+            Ticket::Locks { member, acquisition, .. } => {
+                self.leader(id).state.revoke(owner(member), acquisition.acquired());
                 self.reach("a lock is taken back");
             }
             Ticket::Acks { member, acks, now_ms } => {
@@ -731,7 +732,7 @@ impl World {
                 let end = self.dead_log(topic).letters.len();
                 let Ok(Outcome::Holds(holds)) = self.apply(Operation::Holds) else { panic!() };
                 let mark = holds.get(&(topic, PartitionIndex(0)));
-                let mark = mark.filter(|_| self.omitted != Some(Defence::Hold));
+                let mark = mark.filter(|_| self.omitted != Some(Safeguard::Hold));
                 self.dead_log(topic).settled = mark.map_or(end, |at| end.min(at.0 as usize));
                 if self.dead_log(topic).settled < end {
                     self.reach("a deletion is held back");
@@ -754,7 +755,7 @@ impl World {
         let call = self.step;
         let count = 1 + self.below(4);
         let topic = self.leader(id).destination;
-        let seals = self.omitted != Some(Defence::Seal);
+        let seals = self.omitted != Some(Safeguard::Seal);
         let offset = Offset(self.dead_log(topic).letters.len() as i64);
         let leader = self.leader(id);
         let letters: Vec<_> =
@@ -814,7 +815,7 @@ impl World {
             if !is_missing(&written, offset) {
                 self.reach("a letter is found instead of written");
             } else if due.as_ref().is_some_and(|due| is_due(due, offset))
-                || self.omitted == Some(Defence::Fence)
+                || self.omitted == Some(Safeguard::Fence)
             {
                 self.checker.dead_letter(offset.0)?;
                 self.dead_log(topic).letters.push(Some(offset));

@@ -42,7 +42,7 @@ impl SharePartition {
         let start = self.start();
         acks.iter().try_for_each(|ack| self.check(owner, start, ack))?;
         let needs_write = self.apply(owner, acks, now_ms);
-        self.tidy();
+        self.compact_runs();
         Ok(needs_write)
     }
 

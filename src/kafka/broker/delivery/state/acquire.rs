@@ -3,7 +3,7 @@
 //! The queue asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
 //! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
 
-use super::runs::{Durability, Lock, Owner, Run, Runs, State, Turn};
+use super::runs::{Durability, Lock, Owner, Readiness, Run, Runs, State};
 use super::waiting::Class;
 use super::{Policy, SharePartition, len};
 use crate::limits::delivery::{ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX};
@@ -32,7 +32,7 @@ pub(crate) struct Acquired {
 
 /// One fetch's share of one partition, built over several reads.
 #[derive(Debug)]
-pub(crate) struct Take {
+pub(crate) struct Acquisition {
     owner: Owner,
     records_left: i64,
     /// Whether the limit holds within a batch too (KIP-1206).
@@ -48,13 +48,13 @@ pub(crate) struct Take {
     is_last_attempt: bool,
     /// Whether the fetch skips retries and the next records of busy keys, so that others get a
     /// turn.
-    passes_repeats: bool,
+    skips_repeats: bool,
     /// Whether the fetch got a record that is neither a retry nor the next of a busy key.
     has_fresh: bool,
     acquired: Vec<Acquired>,
 }
 
-impl Take {
+impl Acquisition {
     pub(crate) fn new(owner: Owner, records_max: i64, is_exact: bool, is_first: bool) -> Self {
         Self {
             owner,
@@ -65,13 +65,13 @@ impl Take {
             readable_from: Offset::ZERO,
             suspect: None,
             is_last_attempt: false,
-            passes_repeats: false,
+            skips_repeats: false,
             has_fresh: false,
             acquired: Vec::new(),
         }
     }
 
-    /// A `Take` that only checks whether there are records, and acquires none.
+    /// A `Acquisition` that only checks whether there are records, and acquires none.
     pub(crate) fn probe() -> Self {
         Self::new(Owner { member: 0, session: 0 }, 1, false, true)
     }
@@ -94,9 +94,9 @@ impl Take {
     /// Restarts the fetch if it got nothing because it skipped repeats. Returns whether it
     /// restarted.
     pub(crate) fn try_again(&mut self) -> bool {
-        let goes_back = self.passes_repeats && self.acquired.is_empty();
+        let goes_back = self.skips_repeats && self.acquired.is_empty();
         if goes_back {
-            (self.passes_repeats, self.cursor) = (false, self.readable_from);
+            (self.skips_repeats, self.cursor) = (false, self.readable_from);
         }
         goes_back
     }
@@ -110,7 +110,7 @@ impl Take {
         offsets: Range<Offset>,
         picks: &mut Vec<(Range<Offset>, ())>,
     ) {
-        for (ready, run) in runs.ready(offsets, self.passes_repeats) {
+        for (ready, run) in runs.ready(offsets, self.skips_repeats) {
             if !self.admits(policy, run) {
                 self.records_left = 0;
                 return;
@@ -124,7 +124,7 @@ impl Take {
             let picked = ready.start..ready.start.plus(count);
             self.add(picked.clone(), run.deliveries.saturating_add(1));
             capacity.locks -= count;
-            self.has_fresh |= !run.turn.is_repeat(run.deliveries);
+            self.has_fresh |= !run.readiness.is_repeat(run.deliveries);
             picks.push((picked, ()));
         }
     }
@@ -176,12 +176,15 @@ struct Capacity {
 
 impl Capacity {
     /// Starts to track as much of a batch as the limits allow.
-    fn track(&mut self, runs: &mut Runs, take: &Take, batch: &Batch) {
+    fn track(&mut self, runs: &mut Runs, acquisition: &Acquisition, batch: &Batch) {
         let end = runs.end();
         let unseen = batch.offsets.end.since(runs.end());
         if unseen > 0 && self.window > 0 {
-            let allowed =
-                if take.is_exact { self.window.min(take.records_left) } else { self.window_max };
+            let allowed = if acquisition.is_exact {
+                self.window.min(acquisition.records_left)
+            } else {
+                self.window_max
+            };
             let added = unseen.min(allowed);
             runs.extend_to(end.plus(added));
             self.window -= added;
@@ -192,37 +195,39 @@ impl Capacity {
 
 const END: Offset = Offset(i64::MAX);
 
-fn ready_classes(passes_repeats: bool) -> &'static [Class] {
-    if passes_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
+fn ready_classes(skips_repeats: bool) -> &'static [Class] {
+    if skips_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
 }
 
 impl SharePartition {
     /// Makes records ready for a fetch.
-    pub(crate) fn begin(&mut self, take: &mut Take) {
-        take.passes_repeats =
+    pub(crate) fn begin(&mut self, acquisition: &mut Acquisition) {
+        acquisition.skips_repeats =
             self.repeat_fetches >= REPEAT_FETCHES_MAX && self.policy.lets_records_wait();
-        if take.passes_repeats {
+        if acquisition.skips_repeats {
             self.repeat_fetches = 0;
         }
-        self.wake_for(take);
+        self.wake_for(acquisition);
     }
 
     /// Lets a fetch that has no records yet continue from `offset`. The ready records below it stay
     /// ready, and still block later records of their keys.
-    pub(crate) fn pass_over(&mut self, take: &mut Take, offset: Offset) {
-        (take.readable_from, take.cursor) = (offset, offset);
-        self.wake_for(take);
+    pub(crate) fn resume_fetch_at(&mut self, acquisition: &mut Acquisition, offset: Offset) {
+        (acquisition.readable_from, acquisition.cursor) = (offset, offset);
+        self.wake_for(acquisition);
     }
 
     /// Ends a fetch. Returns whether its response must wait for the next write.
-    pub(crate) fn end(&mut self, take: &Take) -> bool {
-        if take.acquired.is_empty() {
+    pub(crate) fn end(&mut self, acquisition: &Acquisition) -> bool {
+        if acquisition.acquired.is_empty() {
             return false;
         }
         self.repeat_fetches =
-            if take.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
-        let mut runs =
-            take.acquired.iter().flat_map(|acquired| self.runs.overlapping(&acquired.offsets));
+            if acquisition.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
+        let mut runs = acquisition
+            .acquired
+            .iter()
+            .flat_map(|acquired| self.runs.overlapping(&acquired.offsets));
         runs.any(|run| run.stores_lock() && run.durability != Durability::Stored)
     }
 
@@ -239,11 +244,11 @@ impl SharePartition {
         });
     }
 
-    pub(super) fn wake_for(&mut self, take: &Take) {
-        let count = take.records_left.min(self.policy.locks_max);
-        self.wake(take.readable_from, count, false);
-        if take.passes_repeats {
-            self.wake(take.readable_from, count, true);
+    pub(super) fn wake_for(&mut self, acquisition: &Acquisition) {
+        let count = acquisition.records_left.min(self.policy.locks_max);
+        self.wake(acquisition.readable_from, count, false);
+        if acquisition.skips_repeats {
+            self.wake(acquisition.readable_from, count, true);
         }
     }
 
@@ -257,33 +262,33 @@ impl SharePartition {
         is_idle
     }
 
-    fn wake(&mut self, from: Offset, count: i64, passes_repeats: bool) {
-        let classes = ready_classes(passes_repeats);
+    fn wake(&mut self, from: Offset, count: i64, skips_repeats: bool) {
+        let classes = ready_classes(skips_repeats);
         if self.waiting.total(classes) > 0 {
-            let ready = self.runs.ready_records(from, passes_repeats);
+            let ready = self.runs.ready_records(from, skips_repeats);
             self.runs.insert(self.waiting.take(classes, from, count + READY_RECORDS_SPARE - ready));
-            self.tidy();
+            self.compact_runs();
         }
     }
 
-    pub(super) fn needs_more(&self, take: &Take) -> bool {
+    pub(super) fn needs_more(&self, acquisition: &Acquisition) -> bool {
         // The total would include unreadable records. Those that the fetch can use are active
         // already.
-        let is_total_usable = take.readable_from == Offset::ZERO;
+        let is_total_usable = acquisition.readable_from == Offset::ZERO;
         let waiting = if is_total_usable {
-            self.waiting.total(ready_classes(take.passes_repeats))
+            self.waiting.total(ready_classes(acquisition.skips_repeats))
         } else {
             0
         };
-        self.runs.ready_records(take.readable_from, take.passes_repeats) + waiting
-            < take.records_left.min(self.capacity(take).locks)
+        self.runs.ready_records(acquisition.readable_from, acquisition.skips_repeats) + waiting
+            < acquisition.records_left.min(self.capacity(acquisition).locks)
     }
 
-    /// What the limits still allow `take`. By default, the lock limit bounds the span of offsets,
-    /// as in Kafka. Where records can wait, it bounds the number of locks, so that waiting records
-    /// do not stop the others. Dead letters and the records that `take` cannot read count for
-    /// neither.
-    fn capacity(&self, take: &Take) -> Capacity {
+    /// What the limits still allow `acquisition`. By default, the lock limit bounds the span of
+    /// offsets, as in Kafka. Where records can wait, it bounds the number of locks, so that waiting
+    /// records do not stop the others. Dead letters and the records that `acquisition` cannot read
+    /// count for neither.
+    fn capacity(&self, acquisition: &Acquisition) -> Capacity {
         let mut busy = 0;
         let mut active = 0;
         let mut first = self.runs.end();
@@ -291,7 +296,7 @@ impl SharePartition {
             active += run.len();
             let is_busy = run.lock().is_some();
             busy += if is_busy { run.len() } else { 0 };
-            if is_busy || (run.is_ready() && run.offsets.end > take.readable_from) {
+            if is_busy || (run.is_ready() && run.offsets.end > acquisition.readable_from) {
                 first = first.min(run.offsets.start);
             }
         }
@@ -299,7 +304,7 @@ impl SharePartition {
         let window_max = if self.policy.scans() {
             0
         } else {
-            (ACTIVE_RECORDS_MAX - active).min(self.vacancies())
+            (ACTIVE_RECORDS_MAX - active).min(self.tracking_capacity())
         };
         if self.policy.lets_records_wait() {
             Capacity { locks: self.policy.locks_max - busy, window: window_max, window_max }
@@ -309,18 +314,20 @@ impl SharePartition {
         }
     }
 
-    /// The offsets to read next for `take`. They may lie beyond the end of the log.
-    pub(crate) fn wanted(&self, take: &Take) -> Option<Range<Offset>> {
-        let capacity = self.capacity(take);
-        let mut left = take.records_left.min(capacity.locks);
+    /// The offsets to read next for `acquisition`. They may lie beyond the end of the log.
+    pub(crate) fn wanted(&self, acquisition: &Acquisition) -> Option<Range<Offset>> {
+        let capacity = self.capacity(acquisition);
+        let mut left = acquisition.records_left.min(capacity.locks);
         if left <= 0 {
             return None;
         }
         let unseen = self.runs.end();
         let count = left.min(capacity.window);
-        let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
-        let from = take.cursor.max(self.log_start);
-        let ready = self.runs.ready(from..END, take.passes_repeats).map(|(offsets, _)| offsets);
+        let unseen =
+            (count > 0 && acquisition.cursor <= unseen).then(|| unseen..unseen.plus(count));
+        let from = acquisition.cursor.max(self.log_start);
+        let ready =
+            self.runs.ready(from..END, acquisition.skips_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(unseen) {
             let is_far =
@@ -335,16 +342,16 @@ impl SharePartition {
         span
     }
 
-    /// Offers all batches of a read from `from` on. Locks records for `take`, and finishes the
-    /// offsets that have no deliverable record. Returns the indexes of the batches to send.
+    /// Offers all batches of a read from `from` on. Locks records for `acquisition`, and finishes
+    /// the offsets that have no deliverable record. Returns the indexes of the batches to send.
     pub(crate) fn acquire(
         &mut self,
-        take: &mut Take,
+        acquisition: &mut Acquisition,
         from: Offset,
         batches: &[Batch],
         now_ms: i64,
     ) -> Vec<usize> {
-        let mut capacity = self.capacity(take);
+        let mut capacity = self.capacity(acquisition);
         let mut picks = Vec::new();
         let mut used = Vec::new();
         let mut at = from;
@@ -361,12 +368,12 @@ impl SharePartition {
             self.skip(at.max(batch.offsets.start)..first, false);
             at = at.max(first);
             if batch.is_deliverable {
-                if take.records_left <= 0 || capacity.locks <= 0 {
+                if acquisition.records_left <= 0 || capacity.locks <= 0 {
                     break;
                 }
                 let count = picks.len();
-                capacity.track(&mut self.runs, take, batch);
-                take.pick(
+                capacity.track(&mut self.runs, acquisition, batch);
+                acquisition.pick(
                     &self.runs,
                     &self.policy,
                     &mut capacity,
@@ -379,8 +386,8 @@ impl SharePartition {
             }
             at = batch.offsets.end;
         }
-        take.cursor = at;
-        self.lock(take, &picks, now_ms);
+        acquisition.cursor = at;
+        self.lock(acquisition, &picks, now_ms);
         used
     }
 
@@ -393,16 +400,20 @@ impl SharePartition {
         self.runs.extend_gone(offsets.end);
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.turn =
-                    if is_gap { self.policy.absent(run.turn, run.deliveries) } else { Turn::Gone };
+                run.readiness = if is_gap {
+                    self.policy.absent(run.readiness, run.deliveries)
+                } else {
+                    Readiness::Gone
+                };
                 self.totals.expired += self.policy.discard(run, self.log_start);
             }
         });
     }
 
-    fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {
-        let lock = Lock { owner: take.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
-        let among = u16::try_from(take.records()).unwrap_or(u16::MAX);
+    fn lock(&mut self, acquisition: &Acquisition, picks: &[(Range<Offset>, ())], now_ms: i64) {
+        let lock =
+            Lock { owner: acquisition.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
+        let among = u16::try_from(acquisition.records()).unwrap_or(u16::MAX);
         let totals = &mut self.totals;
         self.runs.update(picks, |run, ()| {
             if run.deliveries > 0 {
@@ -415,6 +426,6 @@ impl SharePartition {
             run.deliveries = run.deliveries.saturating_add(1);
             run.delivered_among = among;
         });
-        self.tidy();
+        self.compact_runs();
     }
 }

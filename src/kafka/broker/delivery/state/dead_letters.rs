@@ -49,7 +49,7 @@ impl SharePartition {
                 count += 1;
             }
         });
-        self.tidy();
+        self.compact_runs();
         count
     }
 

@@ -8,8 +8,8 @@
 //! - A missing entry proves nothing. From the first unfinished offset without one, the log is
 //!   scanned.
 
-use super::runs::{Cause, Run, State, Turn};
-use super::scan::Seen;
+use super::runs::{Cause, Readiness, Run, State};
+use super::scan::ScannedRecord;
 use super::waiting::Class;
 use super::{Policy, SharePartition, overlap};
 use purlin_base::types::Offset;
@@ -44,7 +44,7 @@ pub(crate) struct Page {
     pub(crate) first: Offset,
     pub(crate) contents: Contents,
     /// The jobs in ascending order of offset, from `first` on.
-    pub(crate) jobs: Vec<Seen>,
+    pub(crate) jobs: Vec<ScannedRecord>,
 }
 
 impl Page {
@@ -131,16 +131,16 @@ impl Index {
 }
 
 /// Looks up a new leader's unfinished offsets in the stored pages. Both ascend.
-pub(super) struct Recall<P> {
+pub(super) struct IndexLookup<P> {
     pages: P,
     contents: Contents,
     log_end: Offset,
     /// The rest of the current page. `None` after a miss, since keys must be learnt in log order.
-    jobs: Option<std::vec::IntoIter<Seen>>,
+    jobs: Option<std::vec::IntoIter<ScannedRecord>>,
     index: Index,
 }
 
-impl<P: Iterator<Item = Page>> Recall<P> {
+impl<P: Iterator<Item = Page>> IndexLookup<P> {
     pub(super) fn new(pages: P, contents: Contents, log_end: Offset) -> Self {
         Self {
             pages,
@@ -153,14 +153,14 @@ impl<P: Iterator<Item = Page>> Recall<P> {
 
     /// Returns the entry for `offset`, or `None` from the first miss on. A missing dead letter is
     /// no miss: it may have been left out because its key was no longer known or needed.
-    pub(super) fn take(&mut self, offset: Offset, is_letter: bool) -> Option<Seen> {
+    pub(super) fn take(&mut self, offset: Offset, is_letter: bool) -> Option<ScannedRecord> {
         loop {
             let jobs = self.jobs.as_mut()?;
             match jobs.as_slice().first().map(|job| job.offset.cmp(&offset)) {
                 Some(Ordering::Less) => _ = jobs.next(),
                 Some(Ordering::Equal) => return jobs.next(),
                 Some(Ordering::Greater) if is_letter => {
-                    return Some(Seen { offset, key: None, deliver_at: None });
+                    return Some(ScannedRecord { offset, key: None, deliver_at: None });
                 }
                 Some(Ordering::Greater) => self.jobs = None,
                 None => self.jobs = self.next_page().map(|page| page.jobs.into_iter()),
@@ -169,7 +169,7 @@ impl<P: Iterator<Item = Page>> Recall<P> {
     }
 
     /// The next `PREFETCH_JOBS` jobs if such a group begins here, and otherwise an empty slice.
-    pub(super) fn upcoming(&self) -> &[Seen] {
+    pub(super) fn upcoming(&self) -> &[ScannedRecord] {
         let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
         rest.get(..PREFETCH_JOBS)
             .filter(|_| rest.len().is_multiple_of(PREFETCH_JOBS))
@@ -209,12 +209,14 @@ impl Policy {
 
     /// Whether all that a successor needs to know of an unfinished run is known.
     fn can_list(&self, run: &Run) -> bool {
-        match (run.state, run.turn) {
+        match (run.state, run.readiness) {
             (State::Finished | State::Archiving(Cause::Removed), _)
-            | (_, Turn::Unread | Turn::Gone) => false,
+            | (_, Readiness::Unread | Readiness::Gone) => false,
             // A letter forgets its key, and a job may have left the log before its key was read.
-            (State::Archiving(_), _) | (_, Turn::Removed) => run.key.is_some() || !self.is_ordered,
-            (_, Turn::Free | Turn::Next | Turn::Behind) => true,
+            (State::Archiving(_), _) | (_, Readiness::Removed) => {
+                run.key.is_some() || !self.is_ordered
+            }
+            (_, Readiness::Free | Readiness::Next | Readiness::Behind) => true,
         }
     }
 }
@@ -248,7 +250,8 @@ impl SharePartition {
         let from = self.index.resumes_at();
         let contents = self.policy.contents();
         let jobs = self.jobs_to_list(from);
-        let page = |jobs: &[Seen]| Page { first: jobs[0].offset, contents, jobs: jobs.to_vec() };
+        let page =
+            |jobs: &[ScannedRecord]| Page { first: jobs[0].offset, contents, jobs: jobs.to_vec() };
         let pages = Vec::from_iter(jobs.chunks(PAGE_JOBS_MAX).map(page));
         let rest = pages.last().filter(|_| jobs.len() == WRITE_JOBS_MAX).map(Page::end);
         let index = &mut self.index;
@@ -262,13 +265,17 @@ impl SharePartition {
         deleted.into_iter().map(Page::empty).chain(pages).collect()
     }
 
-    fn jobs_to_list(&self, from: Offset) -> Vec<Seen> {
+    fn jobs_to_list(&self, from: Offset) -> Vec<ScannedRecord> {
         let offsets = from..self.scanned;
         let entries = |run: Run| {
             let deliver_at = if let State::Delayed { at } = run.state { Some(at) } else { None };
             let part = overlap(&run.offsets, &offsets);
             let key = run.key;
-            (part.start.0..part.end.0).map(move |at| Seen { offset: Offset(at), key, deliver_at })
+            (part.start.0..part.end.0).map(move |at| ScannedRecord {
+                offset: Offset(at),
+                key,
+                deliver_at,
+            })
         };
         let can_list = |run: &Run| self.policy.can_list(run);
         let active = self.runs.overlapping(&offsets).iter().filter(|run| can_list(run)).cloned();

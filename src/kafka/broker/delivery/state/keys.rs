@@ -6,7 +6,7 @@
 //! a single probe of a hash table, and no search.
 
 use super::blocks::{Blocks, Entry};
-use super::runs::Turn;
+use super::runs::Readiness;
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::num::NonZeroU64;
@@ -55,22 +55,22 @@ impl Keys {
 
     /// Reads the slots of keys that are about to be added, so that their cache misses overlap.
     pub(super) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
-        let slots = keys.map(|key| self.present.home(key));
+        let slots = keys.map(|key| self.present.first_slot(key));
         let found =
             slots.filter_map(|at| self.present.pages.get(at / PAGE_SLOTS)?.get(at % PAGE_SLOTS));
         std::hint::black_box(found.fold(0, |all, slot| all ^ slot.map_or(0, KeyHash::get)));
     }
 
     /// Adds the next record of the log.
-    pub(super) fn push(&mut self, key: KeyHash, offset: Offset) -> Turn {
+    pub(super) fn push(&mut self, key: KeyHash, offset: Offset) -> Readiness {
         if self.present.insert(key) {
-            return Turn::Free;
+            return Readiness::Free;
         }
         self.unsorted.push((key, offset));
         if self.unsorted.len() >= UNSORTED_MAX {
             self.sort();
         }
-        if Mutant::ShareKeyOrderIgnored.is_active() { Turn::Free } else { Turn::Behind }
+        if Mutant::ShareKeyOrderIgnored.is_active() { Readiness::Free } else { Readiness::Behind }
     }
 
     /// Forgets a record, which must have been added and not yet removed. If it was the first of its
@@ -181,14 +181,14 @@ impl KeySet {
     }
 
     /// The slot at which a search for the key begins.
-    fn home(&self, key: KeyHash) -> usize {
+    fn first_slot(&self, key: KeyHash) -> usize {
         let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
         ((u128::from(spread) * self.slots as u128) >> 64) as usize
     }
 
     /// The slot that has the key, or else the free one for it.
     fn find_slot(&mut self, key: KeyHash) -> usize {
-        let mut at = self.home(key);
+        let mut at = self.first_slot(key);
         while self.slot(at).is_some_and(|other| other != key) {
             at = self.next(at);
         }
@@ -210,10 +210,10 @@ mod tests {
         let mut keys = Keys::with_capacity(100_000);
         let few = || (1..=100).filter_map(KeyHash::new);
         keys.prefetch(few());
-        assert!(few().all(|key| keys.push(key, Offset(0)) == Turn::Free));
+        assert!(few().all(|key| keys.push(key, Offset(0)) == Readiness::Free));
         keys.shrink();
         assert_eq!(keys.present.slots, 200);
-        assert!(few().all(|key| keys.push(key, Offset(1)) == Turn::Behind));
+        assert!(few().all(|key| keys.push(key, Offset(1)) == Readiness::Behind));
     }
 
     #[test]
@@ -233,7 +233,7 @@ mod tests {
             if step < 100_000 || (step < 200_000 && step % 2 == 0) {
                 let key = KeyHash::new((below(20_000) as u64 + 1).pow(4)).unwrap();
                 let is_first = of(&model, key, Offset::ZERO).is_none();
-                assert_eq!(keys.push(key, Offset(step)) == Turn::Free, is_first);
+                assert_eq!(keys.push(key, Offset(step)) == Readiness::Free, is_first);
                 model.insert((key, Offset(step)));
                 records.push((key, Offset(step)));
             } else if !records.is_empty() {

@@ -36,22 +36,22 @@ mod tests;
 mod waiting;
 
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
-pub(crate) use acquire::{Acquired, Batch, Take};
+pub(crate) use acquire::{Acquired, Acquisition, Batch};
 pub(crate) use dead_letters::{DeadLetter, is_missing};
 pub(crate) use index::{Contents, PAGE_JOBS_MAX, Page};
 pub(crate) use keys::KeyHash;
 pub(crate) use mark::{Mark, Route};
 pub(crate) use persist::{Stored, StoredRange, StoredState};
-pub(crate) use receipts::{ReceiptAck, Redemption};
+pub(crate) use receipts::{ReceiptAck, ReceiptAckResult};
 pub(crate) use runs::{Cause, Owner};
-pub(crate) use scan::{Round, Scan, Seen};
+pub(crate) use scan::{Scan, ScannedRecord, VerificationScope};
 
 use index::Index;
 use keys::Keys;
 use mark::MarkState;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
-use runs::{Run, Runs, State, Turn};
+use runs::{Readiness, Run, Runs, State};
 use std::ops::Range;
 use waiting::{Class, Time, Waiting};
 
@@ -81,19 +81,21 @@ impl Policy {
         self.backoff_ms > 0 || self.scans()
     }
 
-    /// The `Turn` of a tracked offset that the log does not have. Only a scan or a delivery shows
-    /// that it was a job, and not a marker or an earlier gap.
-    fn absent(&self, turn: Turn, deliveries: u16) -> Turn {
-        match turn {
-            Turn::Gone | Turn::Removed => turn,
-            _ if deliveries > 0 || (self.scans() && turn != Turn::Unread) => Turn::Removed,
-            _ => Turn::Gone,
+    /// The `Readiness` of a tracked offset that the log does not have. Only a scan or a delivery
+    /// shows that it was a job, and not a marker or an earlier gap.
+    fn absent(&self, readiness: Readiness, deliveries: u16) -> Readiness {
+        match readiness {
+            Readiness::Gone | Readiness::Removed => readiness,
+            _ if deliveries > 0 || (self.scans() && readiness != Readiness::Unread) => {
+                Readiness::Removed
+            }
+            _ => Readiness::Gone,
         }
     }
 
     /// Gives up a run that the log does not have. Returns how many of its offsets count as expired.
     fn discard(&self, run: &mut Run, log_start: Offset) -> u64 {
-        let is_job = run.turn == Turn::Removed;
+        let is_job = run.readiness == Readiness::Removed;
         // A member that has the job may still complete it.
         let needs_letter = is_job && run.lock().is_none();
         run.change(if needs_letter { self.given_up(Cause::Removed) } else { State::Finished });
@@ -185,11 +187,11 @@ pub(crate) struct SharePartition {
     waiting: Waiting,
     keys: Keys,
     pub(crate) index: Index,
-    /// The offset below which no record is `Turn::Unread`.
+    /// The offset below which no record is `Readiness::Unread`.
     scanned: Offset,
-    /// Where [`Self::next_to_verify`] goes on, in each [`Round`].
+    /// Where [`Self::next_to_verify`] goes on, in each [`VerificationScope`].
     verified: [Offset; 2],
-    /// How often the log cleaner had run when the last [`Round::All`] began.
+    /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
     verified_compactions: Option<u64>,
     /// Fetches in a row that got only retries and the next records of busy keys.
     repeat_fetches: u8,
@@ -265,7 +267,7 @@ impl SharePartition {
                 State::Archiving(_) | State::Finished => continue,
                 // The lock holds back its key, and its end decides whether the job is lost.
                 State::Acquired(_) if policy.lets_records_wait() => continue,
-                _ if run.turn.is_gone() => {
+                _ if run.readiness.is_gone() => {
                     self.totals.expired += policy.discard(run, self.log_start)
                 }
                 State::Available { at_ms } if at_ms != runs::AT_ONCE && at_ms <= now_ms => {
@@ -276,23 +278,26 @@ impl SharePartition {
             has_changed = true;
         }
         if has_changed {
-            self.tidy();
+            self.compact_runs();
         }
         self.wake_if_idle() || has_changed
     }
 
     fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
         let policy = self.policy;
-        self.runs.update(ranges, |run, ()| run.turn = policy.absent(run.turn, run.deliveries));
+        self.runs
+            .update(ranges, |run, ()| run.readiness = policy.absent(run.readiness, run.deliveries));
         for (offsets, ()) in ranges {
-            self.waiting.update(offsets, |job| job.turn = policy.absent(job.turn, job.deliveries));
+            self.waiting.update(offsets, |job| {
+                job.readiness = policy.absent(job.readiness, job.deliveries)
+            });
         }
     }
 
     /// Forgets the records that are stored as finished, and moves those that wait to `waiting`.
-    fn tidy(&mut self) {
+    fn compact_runs(&mut self) {
         let mut released = Vec::new();
-        for run in self.runs.tidy() {
+        for run in self.runs.compact_runs() {
             if run.is_settled() {
                 released.extend(run.key.zip(Some(run.offsets.start)));
             } else {
@@ -304,16 +309,17 @@ impl SharePartition {
 
     /// Removes these records from their keys, which makes the next record of each key deliverable.
     fn release_keys(&mut self, records: Vec<(KeyHash, Offset)>) {
-        let next = |turn| if turn == Turn::Behind { Turn::Next } else { turn };
+        let next =
+            |readiness| if readiness == Readiness::Behind { Readiness::Next } else { readiness };
         for first in records.into_iter().filter_map(|(key, offset)| self.keys.remove(key, offset)) {
             match self.waiting.get(first) {
                 Some(mut job) => {
-                    job.turn = next(job.turn);
+                    job.readiness = next(job.readiness);
                     self.waiting.put(job);
                 }
-                None => self
-                    .runs
-                    .update(&[(first..first.next(), ())], |run, ()| run.turn = next(run.turn)),
+                None => self.runs.update(&[(first..first.next(), ())], |run, ()| {
+                    run.readiness = next(run.readiness)
+                }),
             }
         }
     }

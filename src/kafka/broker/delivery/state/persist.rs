@@ -1,10 +1,10 @@
 //! Loading the stored state, and the writes that keep it current. One write is in flight at a time.
 
-use super::index::{Index, Page, Recall};
+use super::index::{Index, IndexLookup, Page};
 use super::keys::Keys;
 use super::mark::{Mark, MarkState};
-use super::runs::{Cause, Durability, Lock, Owner, Run, Runs, State, Turn};
-use super::scan::Seen;
+use super::runs::{Cause, Durability, Lock, Owner, Readiness, Run, Runs, State};
+use super::scan::ScannedRecord;
 use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
 use purlin_admin_api::receipts::Holder;
@@ -70,7 +70,7 @@ impl SharePartition {
             mark: MarkState::load(stored.mark),
             totals: Totals::default(),
         };
-        let mut recall = Recall::new(pages, policy.contents(), log_end);
+        let mut lookup = IndexLookup::new(pages, policy.contents(), log_end);
         for range in stored.ranges {
             let offsets = overlap(&range.offsets, &(this.runs.end()..log_end));
             if offsets.is_empty() {
@@ -80,7 +80,7 @@ impl SharePartition {
             if Mutant::ShareRecoverySkipsHoles.is_active() {
                 hole.state = State::Finished;
             }
-            this.restore(hole, &mut recall);
+            this.restore(hole, &mut lookup);
             let deliveries = range.deliveries;
             let state = match range.state {
                 StoredState::Available => {
@@ -102,51 +102,55 @@ impl SharePartition {
                 StoredState::Archiving => State::Archiving(Cause::Rejected),
                 StoredState::Finished => State::Finished,
             };
-            this.restore(Run { state, deliveries, ..Run::fresh(offsets) }, &mut recall);
+            this.restore(Run { state, deliveries, ..Run::fresh(offsets) }, &mut lookup);
         }
         // Jobs after the last range were never delivered.
-        this.restore_indexed(&mut Run::fresh(this.runs.end()..log_end), &mut recall);
+        this.restore_indexed(&mut Run::fresh(this.runs.end()..log_end), &mut lookup);
         this.scanned = if policy.scans() { this.first_unread() } else { Offset::ZERO };
-        this.index = recall.into_index(this.scanned);
+        this.index = lookup.into_index(this.scanned);
         this.keys.shrink();
-        this.tidy();
+        this.compact_runs();
         this
     }
 
     /// Takes the jobs that the index has from the front of `run`.
-    fn restore_indexed(&mut self, run: &mut Run, recall: &mut Recall<impl Iterator<Item = Page>>) {
+    fn restore_indexed(
+        &mut self,
+        run: &mut Run,
+        lookup: &mut IndexLookup<impl Iterator<Item = Page>>,
+    ) {
         while !run.offsets.is_empty()
             && self.waiting.len() < self.policy.tracked_max
-            && let Some(Seen { offset, key, deliver_at }) =
-                recall.take(run.offsets.start, matches!(run.state, State::Archiving(_)))
+            && let Some(ScannedRecord { offset, key, deliver_at }) =
+                lookup.take(run.offsets.start, matches!(run.state, State::Archiving(_)))
         {
-            self.keys.prefetch(recall.upcoming().iter().filter_map(|job| job.key));
-            let turn = key.map_or(Turn::Free, |key| self.keys.push(key, offset));
+            self.keys.prefetch(lookup.upcoming().iter().filter_map(|job| job.key));
+            let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, offset));
             let state = match (run.state, deliver_at) {
                 // A page keeps the time of a job that has been delivered since.
                 (State::Available { .. }, Some(at)) if run.deliveries == 0 => State::Delayed { at },
                 (state, _) => state,
             };
             (run.offsets.start, self.scanned) = (offset.next(), offset.next());
-            let job = Run { offsets: offset..offset.next(), state, key, turn, ..*run };
+            let job = Run { offsets: offset..offset.next(), state, key, readiness, ..*run };
             if job.lock().is_some() {
                 self.runs.push(job);
             } else {
                 self.waiting.put(Job::of(&job, offset, self.now.monotonic_ms));
-                self.runs.pass_to(offset.next());
+                self.runs.skip_to(offset.next());
             }
         }
     }
 
-    fn restore(&mut self, mut run: Run, recall: &mut Recall<impl Iterator<Item = Page>>) {
+    fn restore(&mut self, mut run: Run, lookup: &mut IndexLookup<impl Iterator<Item = Page>>) {
         if run.state != State::Finished {
-            self.restore_indexed(&mut run, recall);
+            self.restore_indexed(&mut run, lookup);
         }
         if run.state == State::Finished || run.offsets.is_empty() {
-            return self.runs.pass_to(run.offsets.end);
+            return self.runs.skip_to(run.offsets.end);
         }
         if self.policy.scans() {
-            run.turn = Turn::Unread;
+            run.readiness = Readiness::Unread;
         }
         // Beyond the tracking limit, the run stays whole unless its separate jobs take less memory.
         let fits = run.len()
@@ -156,7 +160,7 @@ impl SharePartition {
             return self.runs.push(run);
         }
         self.waiting.put_run(&run, self.now.monotonic_ms);
-        self.runs.pass_to(run.offsets.end);
+        self.runs.skip_to(run.offsets.end);
     }
 
     pub(crate) fn needs_write(&self) -> bool {
@@ -224,6 +228,6 @@ impl SharePartition {
                 _ => {}
             }
         }
-        self.tidy();
+        self.compact_runs();
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct ReceiptAck {
 /// The result for an acknowledgement's first offset. It holds once the next call to the store
 /// succeeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Redemption {
+pub(crate) enum ReceiptAckResult {
     Done,
     Lost,
     /// An earlier change may still be undone. Ask again after the next call to the store.
@@ -27,20 +27,20 @@ pub(crate) enum Redemption {
 
 impl SharePartition {
     /// Applies `acks` in order. After an error, none is applied.
-    pub(crate) fn redeem(
+    pub(crate) fn acknowledge_receipts(
         &mut self,
         acks: &[ReceiptAck],
         now_ms: i64,
-    ) -> Result<Vec<Redemption>, AckError> {
+    ) -> Result<Vec<ReceiptAckResult>, AckError> {
         if !self.policy.may_renew && acks.iter().any(|ack| ack.verb == Verb::Renew) {
             return Err(AckError::RenewDisabled);
         }
-        let results = acks.iter().map(|ack| self.redeem_one(ack, now_ms)).collect();
-        self.tidy();
+        let results = acks.iter().map(|ack| self.acknowledge_receipt(ack, now_ms)).collect();
+        self.compact_runs();
         Ok(results)
     }
 
-    fn redeem_one(&mut self, ack: &ReceiptAck, now_ms: i64) -> Redemption {
+    fn acknowledge_receipt(&mut self, ack: &ReceiptAck, now_ms: i64) -> ReceiptAckResult {
         let owner = Owner::receipt(ack.holder);
         let result = self.result_of(ack);
         let kind = match ack.verb {
@@ -51,29 +51,33 @@ impl SharePartition {
             Verb::Renew => AckKind::Renew,
             Verb::Revoke => {
                 self.runs.update(&[(ack.offsets.clone(), ())], |run, ()| run.revoke(owner));
-                return Redemption::Done;
+                return ReceiptAckResult::Done;
             }
         };
         self.apply(owner, &[(ack.offsets.clone(), kind)], now_ms);
         result
     }
 
-    fn result_of(&self, ack: &ReceiptAck) -> Redemption {
+    fn result_of(&self, ack: &ReceiptAck) -> ReceiptAckResult {
         let owner = Owner::receipt(ack.holder);
         let offset = ack.offsets.start;
         let is_accept = ack.verb == Verb::Accept;
         let Some(run) = self.runs.overlapping(&(offset..offset.next())).first() else {
             let is_settled = offset < self.runs.end() && self.waiting.get(offset).is_none();
-            return if is_accept && is_settled { Redemption::Done } else { Redemption::Lost };
+            return if is_accept && is_settled {
+                ReceiptAckResult::Done
+            } else {
+                ReceiptAckResult::Lost
+            };
         };
         if run.lock_of(owner).is_some() {
-            Redemption::Done
+            ReceiptAckResult::Done
         } else if run.undo.is_some_and(|undo| undo.lock.is_of(owner))
             || (is_accept && run.state == State::Finished)
         {
-            Redemption::Undecided
+            ReceiptAckResult::Undecided
         } else {
-            Redemption::Lost
+            ReceiptAckResult::Lost
         }
     }
 }

@@ -61,7 +61,7 @@ impl Lock {
 
 /// Whether the log, and the other records of its key, let a record be delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum Readiness {
     Free,
     /// The record is free now, after it was `Behind`.
     Next,
@@ -75,7 +75,7 @@ pub(super) enum Turn {
     Removed,
 }
 
-impl Turn {
+impl Readiness {
     pub(super) fn is_gone(self) -> bool {
         matches!(self, Self::Gone | Self::Removed)
     }
@@ -137,7 +137,7 @@ pub(super) struct Run {
     pub(super) undo: Option<Undo>,
     /// The hash of the record's key, in an ordered share-partition. The run then has one record.
     pub(super) key: Option<KeyHash>,
-    pub(super) turn: Turn,
+    pub(super) readiness: Readiness,
 }
 
 impl Run {
@@ -151,7 +151,7 @@ impl Run {
             durability: Durability::Stored,
             undo: None,
             key: None,
-            turn: Turn::Free,
+            readiness: Readiness::Free,
         }
     }
 
@@ -182,7 +182,7 @@ impl Run {
 
     /// Whether the records may be delivered now.
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.turn, Turn::Free | Turn::Next)
+        matches!(self.readiness, Readiness::Free | Readiness::Next)
             && match self.state {
                 State::Available { at_ms } => at_ms == AT_ONCE && self.undo.is_none(),
                 State::Acquired(_) => Mutant::ShareLockIgnored.is_active(),
@@ -199,7 +199,9 @@ impl Run {
     fn waits(&self) -> bool {
         self.durability == Durability::Stored
             && match self.state {
-                State::Available { at_ms } => at_ms != AT_ONCE || self.turn == Turn::Behind,
+                State::Available { at_ms } => {
+                    at_ms != AT_ONCE || self.readiness == Readiness::Behind
+                }
                 State::Delayed { .. } | State::Archiving(_) => true,
                 State::Acquired(_) | State::Finished => false,
             }
@@ -221,15 +223,15 @@ impl Run {
     }
 
     /// Whether `other` follows this run directly and has the same state, so that they can merge.
-    fn is_like(&self, other: &Self) -> bool {
+    fn can_merge_with(&self, other: &Self) -> bool {
         if self.key.or(other.key).is_some() || self.offsets.end != other.offsets.start {
             return false;
         }
         let has_same_history = (self.state == State::Finished && self.undo.is_none())
             || (self.deliveries, self.delivered_among) == (other.deliveries, other.delivered_among);
         has_same_history
-            && (self.state, self.durability, self.undo, self.turn)
-                == (other.state, other.durability, other.undo, other.turn)
+            && (self.state, self.durability, self.undo, self.readiness)
+                == (other.state, other.durability, other.undo, other.readiness)
     }
 
     fn part(&self, offsets: Range<Offset>) -> Self {
@@ -255,7 +257,7 @@ impl Runs {
     }
 
     /// Moves the end over offsets that are not active.
-    pub(super) fn pass_to(&mut self, end: Offset) {
+    pub(super) fn skip_to(&mut self, end: Offset) {
         self.end = self.end.max(end);
     }
 
@@ -279,10 +281,10 @@ impl Runs {
     /// Appends a run that begins at the end.
     pub(super) fn push(&mut self, run: Run) {
         assert_eq!(run.offsets.start, self.end(), "runs are adjacent");
-        self.pass_to(run.offsets.end);
+        self.skip_to(run.offsets.end);
         match self.list.last_mut() {
             _ if run.offsets.is_empty() => {}
-            Some(last) if last.is_like(&run) => last.offsets.end = run.offsets.end,
+            Some(last) if last.can_merge_with(&run) => last.offsets.end = run.offsets.end,
             _ => self.list.push(run),
         }
     }
@@ -293,7 +295,7 @@ impl Runs {
 
     /// Moves the end over offsets that have no record.
     pub(super) fn extend_gone(&mut self, end: Offset) {
-        self.push(Run { turn: Turn::Gone, ..Run::fresh(self.end()..end) });
+        self.push(Run { readiness: Readiness::Gone, ..Run::fresh(self.end()..end) });
     }
 
     fn indexes(&self, offsets: &Range<Offset>) -> Range<usize> {
@@ -313,18 +315,18 @@ impl Runs {
     pub(super) fn ready(
         &self,
         offsets: Range<Offset>,
-        passes_repeats: bool,
+        skips_repeats: bool,
     ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
         let runs = self.overlapping(&offsets).iter();
         let runs = runs.filter(move |run| {
-            run.is_ready() && !(passes_repeats && run.turn.is_repeat(run.deliveries))
+            run.is_ready() && !(skips_repeats && run.readiness.is_repeat(run.deliveries))
         });
         runs.map(move |run| (overlap(&run.offsets, &offsets), run))
     }
 
     /// How many active records from `from` on may be delivered now.
-    pub(super) fn ready_records(&self, from: Offset, passes_repeats: bool) -> i64 {
-        self.ready(from..Offset(i64::MAX), passes_repeats).map(|(offsets, _)| len(&offsets)).sum()
+    pub(super) fn ready_records(&self, from: Offset, skips_repeats: bool) -> i64 {
+        self.ready(from..Offset(i64::MAX), skips_repeats).map(|(offsets, _)| len(&offsets)).sum()
     }
 
     /// How many more ranges background work may add to the next write.
@@ -365,13 +367,13 @@ impl Runs {
     }
 
     /// Merges equal neighbours. Removes and returns the runs that are settled or wait.
-    pub(super) fn tidy(&mut self) -> Vec<Run> {
+    pub(super) fn compact_runs(&mut self) -> Vec<Run> {
         self.list.dedup_by(|later, earlier| {
-            let is_like = earlier.is_like(later);
-            if is_like {
+            let can_merge_with = earlier.can_merge_with(later);
+            if can_merge_with {
                 earlier.offsets.end = later.offsets.end;
             }
-            is_like
+            can_merge_with
         });
         self.list.extract_if(.., |run| run.is_settled() || run.waits()).collect()
     }

@@ -3,9 +3,9 @@
 //! A new leader reads them again only for the unfinished records that the stored index lacks.
 
 use super::keys::{KeyHash, Keys};
-use super::runs::{AT_ONCE, Run, State, Turn};
+use super::runs::{AT_ONCE, Readiness, Run, State};
 use super::waiting::{Class, Job, Wait};
-use super::{SharePartition, Take};
+use super::{Acquisition, SharePartition};
 use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
@@ -17,7 +17,7 @@ const VERIFIED_RECORDS_MAX: usize = 4_096;
 
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Round {
+pub(crate) enum VerificationScope {
     /// The delayed jobs that block a later job of their key. They are checked without waiting for
     /// `All`.
     Blocking,
@@ -27,7 +27,7 @@ pub(crate) enum Round {
 
 /// One record of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ScannedRecord {
     pub(crate) offset: Offset,
     pub(crate) key: Option<KeyHash>,
     pub(crate) deliver_at: Option<TimestampMs>,
@@ -37,7 +37,7 @@ pub(crate) struct Seen {
 #[derive(Debug)]
 pub(crate) struct Scan {
     pub(crate) offsets: Range<Offset>,
-    pub(crate) records: Vec<Seen>,
+    pub(crate) records: Vec<ScannedRecord>,
 }
 
 /// Whether `run` is locked for a key that only an earlier leader has read.
@@ -48,15 +48,17 @@ fn holds_unknown_key(run: &Run) -> bool {
 impl SharePartition {
     /// How many more records may be tracked. Unread records do not count, or they could keep
     /// earlier records from ever being scanned.
-    pub(super) fn vacancies(&self) -> i64 {
-        let known =
-            self.runs.iter().filter(|run| run.turn != Turn::Unread && run.state != State::Finished);
+    pub(super) fn tracking_capacity(&self) -> i64 {
+        let known = self
+            .runs
+            .iter()
+            .filter(|run| run.readiness != Readiness::Unread && run.state != State::Finished);
         let waiting = self.waiting.len() - self.waiting.unread();
         self.policy.tracked_max - waiting - known.map(Run::len).sum::<i64>()
     }
 
     fn has_space(&self) -> bool {
-        self.vacancies() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
+        self.tracking_capacity() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
     }
 
     pub(super) fn first_unread(&self) -> Offset {
@@ -73,9 +75,10 @@ impl SharePartition {
         self.first_unknown() < end && self.waiting.len() > 0 && !self.has_space()
     }
 
-    /// The offsets to scan next, if `take` needs more records. They may lie beyond the log's end.
-    pub(crate) fn unread(&self, take: &Take) -> Option<Range<Offset>> {
-        (self.policy.scans() && self.needs_more(take)).then(|| self.next_scan())?
+    /// The offsets to scan next, if `acquisition` needs more records. They may lie beyond the log's
+    /// end.
+    pub(crate) fn unread(&self, acquisition: &Acquisition) -> Option<Range<Offset>> {
+        (self.policy.scans() && self.needs_more(acquisition)).then(|| self.next_scan())?
     }
 
     /// The offsets to scan without a fetch, so that delayed jobs are known while no member fetches.
@@ -87,11 +90,11 @@ impl SharePartition {
 
     fn next_scan(&self) -> Option<Range<Offset>> {
         // Any later record may have the key of a locked one that is gone.
-        let is_blind = || {
+        let has_unknown_key = || {
             self.policy.is_ordered
-                && self.runs.iter().any(|run| run.turn.is_gone() && holds_unknown_key(run))
+                && self.runs.iter().any(|run| run.readiness.is_gone() && holds_unknown_key(run))
         };
-        if !self.has_space() || self.runs.write_capacity() == 0 || is_blind() {
+        if !self.has_space() || self.runs.write_capacity() == 0 || has_unknown_key() {
             return None;
         }
         let first = self.first_unread();
@@ -114,12 +117,12 @@ impl SharePartition {
     }
 
     /// Takes in as much of a scan as the limits allow.
-    pub(crate) fn learn(&mut self, take: &Take, scan: &Scan) {
+    pub(crate) fn learn(&mut self, acquisition: &Acquisition, scan: &Scan) {
         let mut next = self.first_unread();
         if !self.policy.scans() || !scan.offsets.contains(&next) {
             return;
         }
-        let mut vacancies = self.vacancies();
+        let mut tracking_capacity = self.tracking_capacity();
         let gaps_max = self.runs.write_capacity();
         let mut gaps = Vec::new();
         let mut active = Vec::new();
@@ -130,18 +133,18 @@ impl SharePartition {
             let gap = next..seen.map_or(scan.offsets.end, |record| record.offset);
             next = gap.end;
             if !gap.is_empty() {
-                let is_blind = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
+                let has_unknown_key = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
                 self.runs.extend_gone(gap.end);
                 gaps.push((gap, ()));
-                if is_blind || gaps.len() >= gaps_max {
+                if has_unknown_key || gaps.len() >= gaps_max {
                     break;
                 }
             }
-            let Some(seen) = seen.filter(|_| vacancies > 0) else { break };
+            let Some(seen) = seen.filter(|_| tracking_capacity > 0) else { break };
             let offsets = next..next.next();
             next = offsets.end;
             let job = if seen.offset >= self.runs.end() {
-                self.runs.pass_to(next);
+                self.runs.skip_to(next);
                 Some(Job::of(&Run::fresh(offsets.clone()), seen.offset, self.now.monotonic_ms))
             } else {
                 while known.next_if(|job| { job.offset } < seen.offset).is_some() {}
@@ -150,16 +153,16 @@ impl SharePartition {
             if job.is_none() && self.runs.overlapping(&offsets).is_empty() {
                 continue;
             }
-            vacancies -= 1;
+            tracking_capacity -= 1;
             let key = seen.key.filter(|_| self.policy.is_ordered);
-            let turn = key.map_or(Turn::Free, |key| self.keys.push(key, seen.offset));
+            let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, seen.offset));
             let delay =
                 seen.deliver_at.filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
             let Some(mut job) = job else {
-                active.push((offsets, (key, turn, delay)));
+                active.push((offsets, (key, readiness, delay)));
                 continue;
             };
-            (job.key, job.turn) = (key, turn);
+            (job.key, job.readiness) = (key, readiness);
             if let Some(at) = delay.filter(|_| job.class() != Class::Letter) {
                 (job.wait, job.due_ms) = (Wait::Delay, at.0);
             }
@@ -168,23 +171,27 @@ impl SharePartition {
         drop(known);
         self.waiting.put_sorted(jobs);
         self.scanned = next;
-        self.runs.update(&active, |run, (key, turn, delay)| {
-            (run.key, run.turn) = (key, turn);
+        self.runs.update(&active, |run, (key, readiness, delay)| {
+            (run.key, run.readiness) = (key, readiness);
             if let (Some(at), State::Available { .. }) = (delay, run.state) {
                 run.state = State::Delayed { at };
             }
         });
         self.mark_gone(&gaps);
-        self.wake_for(take);
+        self.wake_for(acquisition);
         self.advance(self.now.monotonic_ms, self.log_start);
-        self.tidy();
+        self.compact_runs();
     }
 
     /// The next waiting job to look for in the log. `compactions` is how often the cleaner has run.
-    pub(crate) fn next_to_verify(&mut self, round: Round, compactions: u64) -> Option<Offset> {
+    pub(crate) fn next_to_verify(
+        &mut self,
+        round: VerificationScope,
+        compactions: u64,
+    ) -> Option<Offset> {
         let cursor = &mut self.verified[round as usize];
         let from = std::mem::replace(cursor, Offset::ZERO);
-        if matches!(round, Round::All)
+        if matches!(round, VerificationScope::All)
             && from == Offset::ZERO
             && self.verified_compactions.replace(compactions) == Some(compactions)
         {
@@ -194,11 +201,13 @@ impl SharePartition {
             let offset = job.offset;
             *cursor = offset.next();
             let is_wanted = match round {
-                Round::Blocking => {
+                VerificationScope::Blocking => {
                     job.class() == Class::Delay
                         && job.key.is_some_and(|key| self.keys.after(key, offset).is_some())
                 }
-                Round::All => matches!(job.class(), Class::Delay | Class::Backoff | Class::Key),
+                VerificationScope::All => {
+                    matches!(job.class(), Class::Delay | Class::Backoff | Class::Key)
+                }
             };
             if is_wanted {
                 return Some(offset);
@@ -208,7 +217,7 @@ impl SharePartition {
     }
 
     /// Applies the scan that [`Self::next_to_verify`] asked for.
-    pub(crate) fn verify(&mut self, round: Round, scan: &Scan) {
+    pub(crate) fn verify(&mut self, round: VerificationScope, scan: &Scan) {
         self.verified[round as usize] = scan.offsets.end;
         self.drop_absent(scan);
     }
@@ -223,7 +232,7 @@ impl SharePartition {
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
             if scan.records.binary_search_by_key(&{ job.offset }, |record| record.offset).is_err() {
-                job.turn = self.policy.absent(job.turn, job.deliveries);
+                job.readiness = self.policy.absent(job.readiness, job.deliveries);
             }
         });
         let present = || scan.records.iter().map(|record| record.offset);
@@ -233,27 +242,27 @@ impl SharePartition {
         let active: Vec<_> = active.take(self.runs.write_capacity()).collect();
         self.runs.update(&active, |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.turn = self.policy.absent(run.turn, run.deliveries);
+                run.readiness = self.policy.absent(run.readiness, run.deliveries);
             }
         });
         self.advance(self.now.monotonic_ms, self.log_start);
-        self.tidy();
+        self.compact_runs();
     }
 
     /// Forgets all scanned keys and times, after key order or delays were switched on or off.
     pub(super) fn forget_scan(&mut self) {
         (self.keys, self.scanned) = (Keys::default(), Offset::ZERO);
         self.index.forget_from(Offset::ZERO);
-        let initial = if self.policy.scans() { Turn::Unread } else { Turn::Free };
-        let reset = |turn: Turn| if turn.is_gone() { turn } else { initial };
+        let initial = if self.policy.scans() { Readiness::Unread } else { Readiness::Free };
+        let reset = |readiness: Readiness| if readiness.is_gone() { readiness } else { initial };
         for run in self.runs.iter_mut() {
-            (run.key, run.turn) = (None, reset(run.turn));
+            (run.key, run.readiness) = (None, reset(run.readiness));
             if matches!(run.state, State::Delayed { .. }) {
                 run.state = State::Available { at_ms: AT_ONCE };
             }
         }
         self.waiting.update(&(Offset::ZERO..self.runs.end()), |job| {
-            (job.key, job.turn) = (None, reset(job.turn));
+            (job.key, job.readiness) = (None, reset(job.readiness));
             if job.wait == Wait::Delay {
                 job.wait = Wait::None;
             }

@@ -5,7 +5,7 @@
 
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
-use super::runs::{AT_ONCE, Cause, Run, State, Turn};
+use super::runs::{AT_ONCE, Cause, Readiness, Run, State};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
@@ -33,7 +33,7 @@ pub(super) struct Job {
     pub(super) deliveries: u16,
     delivered_among: u16,
     pub(super) wait: Wait,
-    pub(super) turn: Turn,
+    pub(super) readiness: Readiness,
 }
 
 const _: () = assert!(size_of::<Job>() == 30);
@@ -47,7 +47,7 @@ pub(super) enum Class {
     Backoff,
     Scan,
     Key,
-    /// The job waits only for a fetch, and counts as a [repeat](Turn::is_repeat).
+    /// The job waits only for a fetch, and counts as a [repeat](Readiness::is_repeat).
     Repeat,
     Fetch,
 }
@@ -61,31 +61,38 @@ impl Job {
             State::Available { at_ms } if at_ms != AT_ONCE => (Wait::Backoff, at_ms),
             _ => (Wait::None, AT_ONCE),
         };
-        let Run { key, deliveries, delivered_among, turn, .. } = *run;
-        Self { offset, key, due_ms, deliveries, delivered_among, wait, turn }
+        let Run { key, deliveries, delivered_among, readiness, .. } = *run;
+        Self { offset, key, due_ms, deliveries, delivered_among, wait, readiness }
     }
 
     pub(super) fn into_run(self) -> Run {
-        let Self { offset, key, due_ms, deliveries, delivered_among, wait, turn } = self;
+        let Self { offset, key, due_ms, deliveries, delivered_among, wait, readiness } = self;
         let state = match wait {
             Wait::None => State::Available { at_ms: AT_ONCE },
             Wait::Delay => State::Delayed { at: TimestampMs(due_ms) },
             Wait::Backoff => State::Available { at_ms: due_ms },
             Wait::Letter(cause) => State::Archiving(cause),
         };
-        Run { state, key, deliveries, delivered_among, turn, ..Run::fresh(offset..offset.next()) }
+        Run {
+            state,
+            key,
+            deliveries,
+            delivered_among,
+            readiness,
+            ..Run::fresh(offset..offset.next())
+        }
     }
 
     pub(super) fn class(&self) -> Class {
-        match (self.wait, self.turn) {
+        match (self.wait, self.readiness) {
             (Wait::Letter(_), _) => Class::Letter,
-            (_, Turn::Gone | Turn::Removed) => Class::Gone,
+            (_, Readiness::Gone | Readiness::Removed) => Class::Gone,
             (Wait::Delay, _) => Class::Delay,
             (Wait::Backoff, _) => Class::Backoff,
-            (_, Turn::Unread) => Class::Scan,
-            (_, Turn::Behind) => Class::Key,
-            (_, turn) if turn.is_repeat(self.deliveries) => Class::Repeat,
-            (_, Turn::Free | Turn::Next) => Class::Fetch,
+            (_, Readiness::Unread) => Class::Scan,
+            (_, Readiness::Behind) => Class::Key,
+            (_, readiness) if readiness.is_repeat(self.deliveries) => Class::Repeat,
+            (_, Readiness::Free | Readiness::Next) => Class::Fetch,
         }
     }
 
@@ -122,7 +129,7 @@ impl Time {
         }
     }
 
-    fn has_come(self, now: Self) -> bool {
+    fn is_reached(self, now: Self) -> bool {
         self.monotonic_ms <= now.monotonic_ms || self.wall_ms <= now.wall_ms
     }
 }
@@ -154,17 +161,17 @@ impl Entry for Job {
 }
 
 #[derive(Debug, Default)]
-struct Tally {
+struct JobCounts {
     by_class: [i64; 8],
     unread: i64,
     /// A time at or before the first deadline of any job.
     due: Time,
 }
 
-impl Tally {
+impl JobCounts {
     fn add(&mut self, job: &Job, count: i64) {
         self.by_class[job.class() as usize] += count;
-        self.unread += count * i64::from(job.turn == Turn::Unread);
+        self.unread += count * i64::from(job.readiness == Readiness::Unread);
         self.due = self.due.min(job.due());
     }
 
@@ -178,7 +185,7 @@ impl Tally {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     jobs: Blocks<Job>,
-    tally: Tally,
+    tally: JobCounts,
 }
 
 impl Waiting {
@@ -292,12 +299,12 @@ impl Waiting {
     /// Ends the waits that are over. Returns the dead letters that no longer hold back their keys.
     pub(super) fn expire(&mut self, now: Time) -> Vec<(KeyHash, Offset)> {
         let mut released = Vec::new();
-        if self.tally.due.has_come(now) {
+        if self.tally.due.is_reached(now) {
             self.jobs.revise(
                 Offset::ZERO,
-                |summary| summary.due.has_come(now),
+                |summary| summary.due.is_reached(now),
                 |jobs| {
-                    for job in jobs.iter_mut().filter(|job| job.due().has_come(now)) {
+                    for job in jobs.iter_mut().filter(|job| job.due().is_reached(now)) {
                         if job.class() == Class::Letter {
                             released.extend(job.key.zip(Some(job.offset)));
                             job.key = None;

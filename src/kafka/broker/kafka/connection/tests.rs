@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::kafka::frame::FrameOptions;
-use crate::kafka::intake::Intake;
+use crate::kafka::intake::RequestAdmission;
 use purlin_base::env::{shutdown, spawn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -64,14 +64,14 @@ struct Setup {
 
 async fn setup(script: Script, frames: FrameOptions) -> Setup {
     let budget = Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
-    let intake = Intake::within(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
-    setup_sharing(script, frames, (budget, intake)).await
+    let request_admission = RequestAdmission::within(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
+    setup_sharing(script, frames, (budget, request_admission)).await
 }
 
 async fn setup_sharing(
     script: Script,
     frames: FrameOptions,
-    (budget, intake): (Budget, Intake),
+    (budget, request_admission): (Budget, RequestAdmission),
 ) -> Setup {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -80,7 +80,7 @@ async fn setup_sharing(
     let script = Arc::new(script);
     let (trigger, shutdown) = shutdown::channel();
     let options = ConnectionOptions {
-        pools: Arc::new(Pools { requests: budget.clone(), intake, ..Pools::default() }),
+        pools: Arc::new(Pools { requests: budget.clone(), request_admission, ..Pools::default() }),
         frames,
         write_stall_max: Duration::from_millis(300),
     };
@@ -285,8 +285,8 @@ async fn a_shutdown_writes_what_is_owed_and_ends() {
 const MIB: usize = 1024 * 1024;
 
 /// Budgets for requests of up to 4 MiB, in the proportions of a node's.
-fn small_budgets() -> (Budget, Intake) {
-    (Budget::new(10 * MIB), Intake::new(5 * MIB, 4 * MIB))
+fn small_budgets() -> (Budget, RequestAdmission) {
+    (Budget::new(10 * MIB), RequestAdmission::new(5 * MIB, 4 * MIB))
 }
 
 fn largest_frame() -> Vec<u8> {

@@ -6,8 +6,8 @@ fn key(name: &str, partition: i32) -> PartitionKey {
     (TopicRef::Name(Arc::from(name)), PartitionIndex(partition))
 }
 
-fn wanted(offset: i64) -> Wanted {
-    Wanted {
+fn wanted(offset: i64) -> PartitionRequest {
+    PartitionRequest {
         fetch_offset: Offset(offset),
         bytes_max: 1000,
         current_leader_epoch: LeaderEpoch::NONE,
@@ -15,8 +15,8 @@ fn wanted(offset: i64) -> Wanted {
     }
 }
 
-fn seen(high_watermark: i64) -> Seen {
-    Seen {
+fn seen(high_watermark: i64) -> ResponseSummary {
+    ResponseSummary {
         high_watermark: Offset(high_watermark),
         log_start_offset: Offset::ZERO,
         has_records: false,
@@ -25,7 +25,7 @@ fn seen(high_watermark: i64) -> Seen {
     }
 }
 
-fn request(id: i32, epoch: i32, partitions: &[(PartitionKey, Wanted)]) -> SessionRequest {
+fn request(id: i32, epoch: i32, partitions: &[(PartitionKey, PartitionRequest)]) -> SessionRequest {
     SessionRequest {
         principal: Principal::anonymous(),
         session_id: id,
@@ -47,14 +47,14 @@ fn begin(cache: &SessionCache, request: SessionRequest) -> Plan {
 fn fetch(
     cache: &SessionCache,
     request: SessionRequest,
-    response: impl Fn(&PartitionKey) -> Seen,
-) -> SessionResponse<Seen> {
+    response: impl Fn(&PartitionKey) -> ResponseSummary,
+) -> SessionResponse<ResponseSummary> {
     let plan = begin(cache, request);
     let responses = plan.wanted.iter().map(|(key, _)| (key.clone(), response(key))).collect();
     cache.finish(plan, responses, |seen| *seen)
 }
 
-fn keys(response: &SessionResponse<Seen>) -> Vec<PartitionKey> {
+fn keys(response: &SessionResponse<ResponseSummary>) -> Vec<PartitionKey> {
     response.partitions.iter().map(|(key, _)| key.clone()).collect()
 }
 
@@ -73,20 +73,25 @@ fn trap_5_sessions_incomplete_replies() {
     assert!(keys(&nothing_new).is_empty());
     let moved = fetch(&cache, request(id, 2, &[]), |at| seen(if *at == b { 6 } else { 5 }));
     assert_eq!(keys(&moved), [key("t", 1)], "a high watermark that moved is told");
-    let start = fetch(&cache, request(id, 3, &[]), |at| Seen {
+    let start = fetch(&cache, request(id, 3, &[]), |at| ResponseSummary {
         log_start_offset: Offset(i64::from(*at == a)),
         ..seen(if *at == b { 6 } else { 5 })
     });
     assert_eq!(keys(&start), [key("t", 0)], "a log start offset that moved is told");
-    let settled = |at: &PartitionKey| Seen {
+    let settled = |at: &PartitionKey| ResponseSummary {
         log_start_offset: Offset(i64::from(*at == key("t", 0))),
         ..seen(if at.1 == PartitionIndex(1) { 6 } else { 5 })
     };
-    let news = fetch(&cache, request(id, 4, &[]), |at| Seen { has_news: *at == a, ..settled(at) });
+    let news = fetch(&cache, request(id, 4, &[]), |at| ResponseSummary {
+        has_news: *at == a,
+        ..settled(at)
+    });
     assert_eq!(keys(&news), [key("t", 0)], "divergence and preferred replicas are told");
 
-    let failed =
-        fetch(&cache, request(id, 5, &[]), |at| Seen { has_error: *at == a, ..settled(at) });
+    let failed = fetch(&cache, request(id, 5, &[]), |at| ResponseSummary {
+        has_error: *at == a,
+        ..settled(at)
+    });
     assert_eq!(keys(&failed), [key("t", 0)]);
     let again = fetch(&cache, request(id, 6, &[]), settled);
     assert_eq!(keys(&again), [a], "an errored partition reappears once the error is over");
@@ -135,10 +140,11 @@ fn trap_5_sessions_duplicate_entries_and_fairness() {
     let id = full.session_id;
 
     // The same partition again updates its entry, its leader epoch included.
-    let newer = Wanted { current_leader_epoch: LeaderEpoch(4), ..wanted(10) };
+    let newer = PartitionRequest { current_leader_epoch: LeaderEpoch(4), ..wanted(10) };
     let plan = begin(&cache, request(id, 1, &[(a.clone(), newer)]));
     assert_eq!(plan.wanted, [(a.clone(), newer), (b.clone(), wanted(0))]);
-    let with_data = |at: &PartitionKey| Seen { has_records: *at == key("t", 0), ..seen(5) };
+    let with_data =
+        |at: &PartitionKey| ResponseSummary { has_records: *at == key("t", 0), ..seen(5) };
     let responses = plan.wanted.iter().map(|(key, _)| (key.clone(), with_data(key))).collect();
     cache.finish(plan, responses, |seen| *seen);
     // What got data is served last next time.

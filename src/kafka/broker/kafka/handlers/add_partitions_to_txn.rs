@@ -20,7 +20,7 @@ pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
 const ABORTABLE_SINCE: i16 = 5;
 
 /// Whether clients are barred from adding this topic, whatever their rights.
-pub(in crate::kafka) fn is_barred(version: i16, topic: &str) -> bool {
+pub(in crate::kafka) fn is_forbidden_topic(version: i16, topic: &str) -> bool {
     version < BATCHED_SINCE && common::is_internal(topic)
 }
 
@@ -47,7 +47,7 @@ pub(in crate::kafka) async fn handle(
             transactional_id: requested.transactional_id,
             ..Default::default()
         });
-        groups::rest_after(done).await;
+        groups::yield_periodically(done).await;
     }
     response
 }
@@ -60,8 +60,9 @@ async fn add(
     let image = broker.context.metadata.image();
     let version = call.version;
     let known = |topic: &AddPartitionsToTxnTopic, index| {
-        common::topic_partition(&topic.name, index)
-            .filter(|name| image.partition(name).is_some() && !is_barred(version, &topic.name))
+        common::topic_partition(&topic.name, index).filter(|name| {
+            image.partition(name).is_some() && !is_forbidden_topic(version, &topic.name)
+        })
     };
     let rows = requested
         .topics
@@ -74,7 +75,9 @@ async fn add(
     let result = |topic: &AddPartitionsToTxnTopic| {
         let rows = topic.partitions.iter().map(|index| {
             let error = match (known(topic, *index), &outcome) {
-                _ if is_barred(version, &topic.name) => ErrorCode::TopicAuthorizationFailed,
+                _ if is_forbidden_topic(version, &topic.name) => {
+                    ErrorCode::TopicAuthorizationFailed
+                }
                 (None, _) => ErrorCode::UnknownTopicOrPartition,
                 (_, Err(error)) => transactions::fenced_as(*error, version >= FENCED_SINCE),
                 (Some(name), Ok(missing)) if missing.contains(&name) => {

@@ -1,4 +1,4 @@
-//! Constants and helpers that several handlers share, such as finding a local partition.
+//! Finds the local partitions of topics for handlers, and knows which topics are internal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
 /// How often a request polls a partition that has no capacity for another watcher.
-pub(super) const UNWATCHED_LOOK: Duration = Duration::from_millis(100);
+pub(super) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest wait for a node to open the partitions that it was assigned.
 const OWNER_WAIT: Duration = Duration::from_secs(2);
@@ -144,8 +144,11 @@ async fn until_led(partition: &Partition, deadline: Instant) {
     let watch = partition.watch(Arc::clone(&wake));
     while !partition.is_leader() && Instant::now() < deadline {
         // Without a watch, the partition has too many watchers already, so poll it.
-        let until =
-            if watch.is_some() { deadline } else { deadline.min(Instant::now() + UNWATCHED_LOOK) };
+        let until = if watch.is_some() {
+            deadline
+        } else {
+            deadline.min(Instant::now() + UNWATCHED_POLL_INTERVAL)
+        };
         let _ = timeout_at(until, wake.notified()).await;
     }
 }
@@ -177,7 +180,7 @@ pub(super) async fn until_served(context: &Context, names: &[String], deadline: 
     // was moved or deleted.
     let all_tried = async {
         while !context.metadata.wait_taken_up(context.node_id, applied_count, OWNER_WAIT).await {
-            tokio::time::sleep(UNWATCHED_LOOK).await;
+            tokio::time::sleep(UNWATCHED_POLL_INTERVAL).await;
         }
     };
     tokio::select! {

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use super::saving::{Shortfall, image_for_deletion};
+use super::saving::{UnsavedRecords, image_for_deletion};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors;
@@ -51,14 +51,14 @@ pub(in crate::kafka) async fn handle(
     let mut valid: Vec<_> = checked.iter().flatten().flatten().collect();
     let removals = valid.iter().map(|deletion| deletion.removal()).collect();
     let keeps_unsaved = request.unknown_tagged_fields.get(UNSAVED_TAG).is_some();
-    let shortfall =
-        &Shortfall::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
-    valid.retain(|deletion| shortfall.refusal(deletion.partition.topic_id()).is_none());
+    let unsaved =
+        &UnsavedRecords::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
+    valid.retain(|deletion| unsaved.refusal(deletion.partition.topic_id()).is_none());
     let decided = decide(broker, &image, &valid, deadline).await;
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
         join_all(topic.partitions.iter().zip(checked).map(move |(requested, checked)| async move {
             let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
-            let deleted = match (checked, id.and_then(|id| shortfall.refusal(id))) {
+            let deleted = match (checked, id.and_then(|id| unsaved.refusal(id))) {
                 (Ok(deletion), None) => delete(broker, call, deletion, decided, deadline).await,
                 (Err(code), _) | (_, Some(code)) => Err(code),
             };
@@ -72,7 +72,7 @@ pub(in crate::kafka) async fn handle(
                 error_code,
                 ..Default::default()
             };
-            if let Some(text) = id.and_then(|id| shortfall.text(id)) {
+            if let Some(text) = id.and_then(|id| unsaved.text(id)) {
                 row.unknown_tagged_fields.push(UNSAVED_TAG, text.into());
             }
             row
@@ -208,7 +208,7 @@ async fn delete(
             return Err(ErrorCode::RequestTimedOut);
         }
         // Poll as well, because a replica may go offline during the wait, which wakes nobody.
-        let until = deadline.min(now + common::UNWATCHED_LOOK);
+        let until = deadline.min(now + common::UNWATCHED_POLL_INTERVAL);
         let _ = timeout_at(until, wake.notified()).await;
     }
 }

@@ -3,7 +3,7 @@
 use purlin_settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
-use super::saving::{Shortfall, image_for_deletion};
+use super::saving::{UnsavedRecords, image_for_deletion};
 use super::{common, mutations};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -114,7 +114,7 @@ async fn save_and_delete(
     let mut rows = Vec::new();
     let topics = selectors.iter().filter_map(|selector| find(&image, selector));
     let removals = topics.flat_map(Removal::of_topic).collect();
-    let shortfall = Shortfall::after_saving(broker, removals, timeout_ms, keeps_unsaved).await;
+    let unsaved = UnsavedRecords::after_saving(broker, removals, timeout_ms, keeps_unsaved).await;
     let now = broker.context.metadata.image();
     selectors.retain(|selector| {
         let Some(Topic { id, name, .. }) = find(&image, selector) else { return true };
@@ -123,9 +123,9 @@ async fn save_and_delete(
             Some(successor) if successor.id != *id => {
                 Some((ErrorCode::UnknownTopicOrPartition, "it was deleted meanwhile".to_owned()))
             }
-            _ => shortfall.refusal(*id).map(|code| {
+            _ => unsaved.refusal(*id).map(|code| {
                 let unrecorded = || "the controller has not recorded the deletion".to_owned();
-                (code, shortfall.text(*id).unwrap_or_else(unrecorded))
+                (code, unsaved.text(*id).unwrap_or_else(unrecorded))
             }),
         };
         let Some((code, message)) = refusal else { return true };
@@ -137,7 +137,7 @@ async fn save_and_delete(
         rows.extend(delete(broker, selectors).await);
     }
     for row in &mut rows {
-        if let Some(text) = shortfall.text(row.topic_id) {
+        if let Some(text) = unsaved.text(row.topic_id) {
             row.unknown_tagged_fields.push(UNSAVED_TAG, text.into());
         }
     }

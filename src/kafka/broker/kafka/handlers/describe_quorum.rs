@@ -24,7 +24,7 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    if !names_the_log(&request) {
+    if !requests_metadata_log(&request) {
         return refuse(request);
     }
     match broker.context.metadata.quorum().await {
@@ -38,7 +38,7 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// Whether exactly the metadata log is asked for.
-fn names_the_log(request: &DescribeQuorumRequest) -> bool {
+fn requests_metadata_log(request: &DescribeQuorumRequest) -> bool {
     let [topic] = &request.topics[..] else { return false };
     let [partition] = &topic.partitions[..] else { return false };
     &*topic.topic_name == CLUSTER_METADATA_TOPIC && partition.partition_index == PARTITION
@@ -174,13 +174,13 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert!(names_the_log(&requested("__cluster_metadata", 0)));
+        assert!(requests_metadata_log(&requested("__cluster_metadata", 0)));
         for (name, index) in [("__cluster_metadata", 1), ("orders", 0)] {
             let request = requested(name, index);
-            assert!(!names_the_log(&request));
+            assert!(!requests_metadata_log(&request));
             let row = refuse(request).topics[0].partitions[0].clone();
             assert_eq!(row.error_code, ErrorCode::UnknownTopicOrPartition);
         }
-        assert!(!names_the_log(&DescribeQuorumRequest::default()));
+        assert!(!requests_metadata_log(&DescribeQuorumRequest::default()));
     }
 }

@@ -46,7 +46,7 @@ pub(in crate::kafka) async fn handle(
         }
         budget.take(&row, call.version);
         response.groups.push(row);
-        groups::rest_after(done).await;
+        groups::yield_periodically(done).await;
     }
     response
 }

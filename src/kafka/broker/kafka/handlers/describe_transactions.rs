@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn handle(
         let row = TransactionState { transactional_id, ..found.unwrap_or_else(failed) };
         budget.take(&row, call.version);
         response.transaction_states.push(row);
-        groups::rest_after(done).await;
+        groups::yield_periodically(done).await;
     }
     response
 }

@@ -17,7 +17,8 @@ use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
-    PartitionKey, Plan, Seen, SessionRequest, SessionResponse, TopicRef, Wanted,
+    PartitionKey, PartitionRequest, Plan, ResponseSummary, SessionRequest, SessionResponse,
+    TopicRef,
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
@@ -169,7 +170,7 @@ impl Row {
     }
 
     /// Sends the client to the leader. The offsets stay unknown, because the local ones may be old.
-    fn sent_back(key: &PartitionKey, leader: NodeId) -> Self {
+    fn redirect_to_leader(key: &PartitionKey, leader: NodeId) -> Self {
         let mut row = Self::failed(key, ErrorCode::None);
         row.data.preferred_read_replica = leader;
         row
@@ -198,13 +199,13 @@ impl Row {
     }
 
     /// Whether the client is sent to another replica.
-    fn leads_away(&self) -> bool {
+    fn is_redirect(&self) -> bool {
         self.data.preferred_read_replica != NodeId::NONE
     }
 
     /// Whether the client must get this row without delay.
     fn is_urgent(&self) -> bool {
-        self.data.error_code.is_err() || self.diverges() || self.leads_away()
+        self.data.error_code.is_err() || self.diverges() || self.is_redirect()
     }
 
     /// Whether the row stays the same until its partition changes.
@@ -212,13 +213,13 @@ impl Row {
         self.record_bytes() == 0 && self.backlog.is_none() && !self.is_urgent()
     }
 
-    fn seen(&self) -> Seen {
-        Seen {
+    fn seen(&self) -> ResponseSummary {
+        ResponseSummary {
             high_watermark: self.data.high_watermark,
             log_start_offset: self.data.log_start_offset,
             has_records: self.record_bytes() > 0,
             has_error: self.data.error_code.is_err(),
-            has_news: self.diverges() || self.leads_away(),
+            has_news: self.diverges() || self.is_redirect(),
         }
     }
 }
@@ -235,7 +236,7 @@ fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
         for partition in &topic.partitions {
             wanted.push((
                 (topic_ref.clone(), partition.partition),
-                Wanted {
+                PartitionRequest {
                     fetch_offset: partition.fetch_offset,
                     bytes_max: partition.partition_max_bytes,
                     current_leader_epoch: partition.current_leader_epoch,
@@ -276,7 +277,7 @@ fn replica_id(version: i16, request: &FetchRequest) -> NodeId {
 fn refuse_replica(broker: &Broker, plan: &mut Plan) -> Vec<(PartitionKey, Row)> {
     plan.watch.take_due(None);
     plan.wanted.extend(broker.sessions.select(plan, &Due::All));
-    let refuse = |(key, _): &(PartitionKey, Wanted)| {
+    let refuse = |(key, _): &(PartitionKey, PartitionRequest)| {
         // Kafka gives the same error to a replica that is not authorised to be one.
         (key.clone(), Row::failed(key, ErrorCode::TopicAuthorizationFailed))
     };
@@ -333,7 +334,7 @@ async fn fetch(
         let until = match pass.watch() {
             true if rack.is_empty() => deadline,
             true => deadline.min(Instant::now() + LOOK_EVERY),
-            false => deadline.min(Instant::now() + common::UNWATCHED_LOOK),
+            false => deadline.min(Instant::now() + common::UNWATCHED_POLL_INTERVAL),
         };
         tokio::select! {
             biased;
@@ -344,7 +345,7 @@ async fn fetch(
     }
     let (rows, lease) = pass.finish();
     // A row may be read several times, so a redirect counts only once it is in the response.
-    for (key, _) in rows.iter().filter(|(_, row)| row.leads_away()) {
+    for (key, _) in rows.iter().filter(|(_, row)| row.is_redirect()) {
         call.referrals.offers.note(key, Instant::now());
     }
     (rows, lease)

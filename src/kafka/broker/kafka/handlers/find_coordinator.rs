@@ -38,9 +38,9 @@ pub(in crate::kafka) async fn handle(
     let key_type = request.key_type;
     let turn = Mode::of(broker, call).filter(Mode::is_without_quorum).map(|mode| mode.next_turn());
     if key_type == GROUP && turn.is_none() {
-        make_topic(broker).await;
+        ensure_topic(broker).await;
     } else if key_type == TRANSACTION && turn.is_none() {
-        transactions::make_topic(broker).await;
+        transactions::ensure_topic(broker).await;
     }
     if turn.is_none() {
         until_coordinators_know(broker, call, &request).await;
@@ -63,7 +63,7 @@ pub(in crate::kafka) async fn handle(
 
 /// Creates the offsets topic on first use, and waits a little for its leaders, so that the client
 /// need not ask again.
-async fn make_topic(broker: &Broker) {
+async fn ensure_topic(broker: &Broker) {
     let context = &broker.context;
     if context.metadata.image().topic_by_name(OFFSETS_TOPIC).is_some() {
         return;

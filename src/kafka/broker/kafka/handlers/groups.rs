@@ -175,7 +175,7 @@ impl ResponseBudget {
 const ROW_BYTES: usize = 128;
 
 /// Gives other tasks a turn every now and then in a loop over many groups.
-pub(super) async fn rest_after(done: usize) {
+pub(super) async fn yield_periodically(done: usize) {
     if done % GROUPS_PER_TURN == GROUPS_PER_TURN - 1 {
         tokio::task::yield_now().await;
     }
@@ -199,7 +199,7 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
         let row = described.unwrap_or_else(|refusal| refused(name, refusal));
         budget.take(&row, call.version);
         rows.push(row);
-        rest_after(done).await;
+        yield_periodically(done).await;
     }
     rows
 }

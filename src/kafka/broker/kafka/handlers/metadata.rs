@@ -234,7 +234,7 @@ impl Lookup<'_> {
             let mut row = partition(self.view, self.version, index, state);
             if let Some(mode) = self.mode
                 && let held = self.broker.context.partitions.by_id(topic.id, index)
-                && let Some(stand_in) = mode.stand_in(state, held.as_deref(), self.turn)
+                && let Some(stand_in) = mode.stand_in_leader(state, held.as_deref(), self.turn)
             {
                 (row.error_code, row.leader_id) = (ErrorCode::None, stand_in);
                 row.offline_replicas = mode.offline(state, stand_in);
@@ -306,21 +306,21 @@ fn begin_auto_creation(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>
     if fresh.is_empty() {
         return;
     }
-    let ends = Ends { broker: Arc::clone(broker), names: fresh };
+    let pending = PendingCreation { broker: Arc::clone(broker), names: fresh };
     let session = Arc::clone(&call.session);
     let client_id = call.client_id.clone();
     spawn::spawn("topic creation", async move {
-        create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
+        create(&pending.broker, &pending.names, &session, client_id.as_deref()).await;
     });
 }
 
 /// Removes its names from `Broker::auto_creations` on drop, however the creation ends.
-struct Ends {
+struct PendingCreation {
     broker: Arc<Broker>,
     names: Vec<TopicName>,
 }
 
-impl Drop for Ends {
+impl Drop for PendingCreation {
     fn drop(&mut self) {
         let mut running = self.broker.auto_creations.lock();
         for name in &self.names {

@@ -50,7 +50,7 @@ pub(in crate::kafka) async fn handle(
         };
         budget.take(&result, call.version);
         results.push(result);
-        groups::rest_after(done).await;
+        groups::yield_periodically(done).await;
     }
     add_ages(broker, &mut results).await;
     OffsetFetchResponse { groups: results, ..Default::default() }

@@ -138,7 +138,7 @@ pub(in crate::kafka) async fn handle(
             None => Outcome::Nothing,
         };
     }
-    let redirects = Redirect::among(broker, &topics);
+    let redirects = Redirect::find_in(broker, &topics);
     if !group.waits() && redirects.is_empty() {
         let response = respond(broker, call, &image, topics);
         return Outcome::ResponseFrame(call.response::<ProduceRequest>(&response));
@@ -271,7 +271,7 @@ async fn append(
     if let Some(rules) = target.validation.filter(|_| has_records) {
         Box::pin(schemas::validate(broker, rules, name, &batch.share(), decoder)).await?;
     }
-    if let Some(job) = target.storing.job(&batch).filter(|_| has_records) {
+    if let Some(job) = target.storage_rules.job(&batch).filter(|_| has_records) {
         batch = Box::pin(job.apply(&batch.share(), decoder)).await?.into();
     }
     if image.state().metadata_version().supports(Feature::DelaysByDefault) {

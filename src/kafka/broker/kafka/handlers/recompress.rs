@@ -38,9 +38,9 @@ pub(super) struct Job {
 
 /// What a topic's configs say about the batches that it stores.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Storing(Job);
+pub(super) struct StorageRules(Job);
 
-impl Storing {
+impl StorageRules {
     pub(super) fn of(layers: &ConfigLayers<'_>) -> Self {
         let size = |value| usize::try_from(value).unwrap_or(0);
         let target = match topic::COMPRESSION_TYPE.get(layers).as_str() {

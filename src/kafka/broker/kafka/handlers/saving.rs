@@ -28,14 +28,14 @@ pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
 
 /// What a request would remove that did not reach the bucket.
 #[derive(Default)]
-pub(super) struct Shortfall {
+pub(super) struct UnsavedRecords {
     receipts: Receipts,
     keeps_unsaved: bool,
     /// Why the receipts were not stored.
     failure: Option<ErrorCode>,
 }
 
-impl Shortfall {
+impl UnsavedRecords {
     /// Uploads what it can of `removals`. With `keeps_unsaved`, a topic that is not fully saved is
     /// refused. Otherwise the metadata records what the bucket lacks.
     pub(super) async fn after_saving(
@@ -49,18 +49,18 @@ impl Shortfall {
         let half_ms = u64::try_from(timeout_ms / 2).ok().filter(|ms| *ms > 0);
         let wait = Duration::from_millis(half_ms.map_or(WAIT_MS_MAX, |ms| ms.min(WAIT_MS_MAX)));
         let receipts = saver.save(removals, wait).await;
-        let mut shortfall = Self { receipts: receipts.clone(), keeps_unsaved, failure: None };
+        let mut unsaved = Self { receipts: receipts.clone(), keeps_unsaved, failure: None };
         let accepted: Receipts =
-            receipts.into_iter().filter(|(id, _)| shortfall.refusal(*id).is_none()).collect_tree();
+            receipts.into_iter().filter(|(id, _)| unsaved.refusal(*id).is_none()).collect_tree();
         if !accepted.is_empty() {
-            let causes = Vec::from_iter(accepted.keys().filter_map(|id| shortfall.text(*id)));
+            let causes = Vec::from_iter(accepted.keys().filter_map(|id| unsaved.text(*id)));
             let stored = broker.context.metadata.change_bucket(Change::Receipts(accepted)).await;
             for cause in causes.iter().filter(|_| stored.is_ok()) {
                 purlin_base::warn!(%cause, "a deletion cannot be fully undone");
             }
-            shortfall.failure = stored.err().map(|error| errors::metadata_code(&error));
+            unsaved.failure = stored.err().map(|error| errors::metadata_code(&error));
         }
-        shortfall
+        unsaved
     }
 
     /// The error for a topic whose deletion must not go on.

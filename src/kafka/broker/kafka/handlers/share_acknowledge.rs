@@ -47,7 +47,7 @@ async fn acknowledge(
     };
     let scope = Scope { broker, call, delivery, member };
     let mut results = if scope.member.owner.is_receipt() {
-        receipts::redeem(&scope, &acks).await
+        receipts::acknowledge_receipts(&scope, &acks).await
     } else {
         let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
         failures.into_iter().map(|(id, refusal)| (id, Err(refusal))).collect_tree()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::delivery::state::Acquired;
-use crate::delivery::{Member, PartitionId, SessionError, SessionRequest, Taken};
+use crate::delivery::{FetchedRecords, Member, PartitionId, SessionError, SessionRequest};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::metrics::Metrics;
@@ -134,7 +134,7 @@ async fn fetch(
     Ok((respond(&scope, rows), lease))
 }
 
-fn fill(row: &mut ShareFetchedPartition, outcome: Result<Taken, Refusal>) {
+fn fill(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal>) {
     let range = |Acquired { offsets, deliveries }| AcquiredRecords {
         first_offset: offsets.start,
         last_offset: offsets.end.plus(-1),

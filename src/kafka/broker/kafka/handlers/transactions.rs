@@ -74,7 +74,7 @@ pub(super) fn refusal(version: i16, id: &str) -> Option<(ErrorCode, String)> {
 }
 
 /// Creates `__transaction_state` on first use, and waits a little for its leaders.
-pub(super) async fn make_topic(broker: &Broker) {
+pub(super) async fn ensure_topic(broker: &Broker) {
     let context = &broker.context;
     let transactions = context.coordinators.transactions();
     if context.metadata.image().topic_by_name(TRANSACTIONS_TOPIC).is_some() {

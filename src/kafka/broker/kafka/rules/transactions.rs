@@ -2,7 +2,7 @@
 
 use super::{AuthDecision, groups, require, take_refused};
 use crate::kafka::call::Call;
-use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_barred};
+use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_forbidden_topic};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -84,7 +84,7 @@ pub(in crate::kafka) fn add_partitions(
     let rows = request.v3_and_below_topics.iter().map(|topic| {
         let partition_error_code = if !owns_id {
             DENIED
-        } else if !is_barred(call.version, &topic.name)
+        } else if !is_forbidden_topic(call.version, &topic.name)
             && call.access.may(Operation::Write, Resource::topic(&topic.name))
         {
             ErrorCode::OperationNotAttempted

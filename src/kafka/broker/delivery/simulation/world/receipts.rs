@@ -1,7 +1,7 @@
 //! Workers with receipts. They acknowledge at any leader, late, and more than once.
 
 use super::{CheckResult, Ticket, World};
-use crate::delivery::state::{ReceiptAck, Redemption};
+use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::Offset;
 
@@ -13,10 +13,10 @@ pub(super) struct Receipt {
 }
 
 /// An acknowledgement that waits for a call to the store.
-pub(super) struct Redeeming {
+pub(super) struct PendingReceiptAck {
     receipt: Receipt,
     verb: Verb,
-    result: Redemption,
+    result: ReceiptAckResult,
     ends_lock: bool,
     now_ms: i64,
     /// The judgement of `result`, which counts only if the leader gets to send it.
@@ -35,7 +35,7 @@ impl World {
                 _ => Some(Verb::Accept),
             };
             if let Some(verb) = verb {
-                self.redeem(id, receipt, verb);
+                self.acknowledge_receipts(id, receipt, verb);
             }
             if verb.is_none() || self.random.chance(70) {
                 self.receipts.push(receipt);
@@ -43,17 +43,17 @@ impl World {
         }
     }
 
-    fn redeem(&mut self, id: usize, receipt: Receipt, verb: Verb) {
+    fn acknowledge_receipts(&mut self, id: usize, receipt: Receipt, verb: Verb) {
         let Receipt { holder, offset, .. } = receipt;
         let now_ms = self.now_ms;
         let offsets = Offset(offset)..Offset(offset + 1);
         let ack = ReceiptAck { holder: Holder(holder as u64), offsets, verb };
         let state = &mut self.leader(id).state;
         let locks = state.counts(Offset::ZERO).acquired;
-        let result = state.redeem(&[ack], now_ms).unwrap()[0];
+        let result = state.acknowledge_receipts(&[ack], now_ms).unwrap()[0];
         let ends_lock = state.counts(Offset::ZERO).acquired < locks;
         let outcome = match result {
-            Redemption::Lost => self.checker.may_be_lost(holder, offset, now_ms),
+            ReceiptAckResult::Lost => self.checker.may_be_lost(holder, offset, now_ms),
             _ if ends_lock => self.checker.may_end_lock(holder, offset),
             _ => Ok(()),
         };
@@ -61,23 +61,23 @@ impl World {
             self.checker.end_receipt((id, holder, offset), verb == Verb::Accept, now_ms);
             self.checker.given_up.extend((verb == Verb::Reject).then_some(offset));
         }
-        let redeeming = Redeeming { receipt, verb, result, ends_lock, now_ms, outcome };
+        let redeeming = PendingReceiptAck { receipt, verb, result, ends_lock, now_ms, outcome };
         self.leader(id).tickets.push(Ticket::Receipt(redeeming));
     }
 
     /// The call to the store has succeeded.
-    pub(super) fn redeemed(&mut self, id: usize, redeeming: Redeeming) {
-        let Redeeming { receipt, verb, result, ends_lock, now_ms, outcome } = redeeming;
+    pub(super) fn redeemed(&mut self, id: usize, redeeming: PendingReceiptAck) {
+        let PendingReceiptAck { receipt, verb, result, ends_lock, now_ms, outcome } = redeeming;
         let Receipt { leader, holder, offset } = receipt;
         self.outcomes.push(outcome);
         if ends_lock && leader != id {
             self.reach("a receipt outlives its leader");
         }
         match (result, verb) {
-            (Redemption::Lost, _) => self.reach("a receipt is lost"),
-            (Redemption::Undecided, _) => {
+            (ReceiptAckResult::Lost, _) => self.reach("a receipt is lost"),
+            (ReceiptAckResult::Undecided, _) => {
                 self.reach("a receipt waits for its earlier acknowledgement");
-                self.redeem(id, receipt, verb);
+                self.acknowledge_receipts(id, receipt, verb);
             }
             (_, Verb::Accept) => self.checker.confirm((id, holder, offset), true, self.step),
             (_, Verb::Renew) => {

@@ -4,7 +4,8 @@
 //! partition. So the follower has to send it away.
 //!
 //! Invariants:
-//! - A leader offers a follower, and that follower keeps its consumers, by one rule: [`is_fit`].
+//! - A leader offers a follower, and that follower keeps its consumers, by one rule:
+//!   [`is_eligible`].
 //! - A follower sends a consumer back by naming the leader as the preferred replica. No error code
 //!   does that for every client: franz-go stays after all but OFFSET_OUT_OF_RANGE, on which KafkaJS
 //!   resets its offset.
@@ -16,7 +17,7 @@ use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_metadata::state::Partition;
 
 /// Whether a replica is in sync, and neither it nor its node is about to go.
-pub(super) fn is_fit(view: View<'_>, partition: &Partition, node: NodeId) -> bool {
+pub(super) fn is_eligible(view: View<'_>, partition: &Partition, node: NodeId) -> bool {
     let state = view.image.state();
     partition.isr.contains(&node)
         && !partition.removing.contains(&node)
@@ -34,12 +35,12 @@ pub(super) fn serves(
     has_lost_leader: bool,
 ) -> bool {
     let keeps_up = !has_lost_leader && partition.isr.contains(&view.here);
-    keeps_up && (!can_return || is_fit(view, partition, view.here))
+    keeps_up && (!can_return || is_eligible(view, partition, view.here))
 }
 
 /// The leader to send a consumer back to. `None` if the consumer knows another leader epoch, since
 /// one of the two then needs newer metadata.
-pub(super) fn way_back(
+pub(super) fn redirect_target(
     view: View<'_>,
     partition: &Partition,
     known_epoch: LeaderEpoch,
@@ -73,7 +74,7 @@ mod tests {
         let image = cluster.image();
         let follower = cluster.view(&image, 2);
         [
-            is_fit(cluster.view(&image, 1), state, FOLLOWER),
+            is_eligible(cluster.view(&image, 1), state, FOLLOWER),
             serves(follower, state, true, has_lost_leader),
             serves(follower, state, false, has_lost_leader),
         ]
@@ -123,7 +124,7 @@ mod tests {
         let (mut cluster, state) = three_nodes();
         let named = |cluster: &Cluster, here: i32, epoch: LeaderEpoch| {
             let image = cluster.image();
-            way_back(cluster.view(&image, here), &state, epoch)
+            redirect_target(cluster.view(&image, here), &state, epoch)
         };
         assert_eq!(named(&cluster, 2, state.leader_epoch), Some(NodeId(1)));
         assert_eq!(named(&cluster, 2, LeaderEpoch::NONE), Some(NodeId(1)));

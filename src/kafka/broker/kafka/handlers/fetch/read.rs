@@ -16,8 +16,8 @@ use super::{Row, nearby};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors;
-use crate::kafka::fetch_session::{PartitionKey, TopicRef, Wanted};
-use crate::kafka::fetch_watch::{Basis, Watch};
+use crate::kafka::fetch_session::{PartitionKey, PartitionRequest, TopicRef};
+use crate::kafka::fetch_watch::{FetchInputs, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
 use purlin_base::env::budget::Lease;
@@ -110,8 +110,8 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// What an idle row depends on besides its partition. It is `None` in read-only mode, where
     /// responses also depend on time and on other nodes.
-    pub(super) fn basis(&self) -> Option<Basis> {
-        Mode::of(self.broker, self.call).is_none().then(|| Basis {
+    pub(super) fn basis(&self) -> Option<FetchInputs> {
+        Mode::of(self.broker, self.call).is_none().then(|| FetchInputs {
             applied_count: self.broker.context.metadata.image().applied_count(),
             version: self.version,
             isolation: self.isolation,
@@ -121,7 +121,11 @@ impl Reader<'_> {
 
     /// Without a quorum, fails the partitions at whose end the client has waited for a while, so
     /// that it looks for a replica with more. Called once per request.
-    pub(super) fn refer_idle(&self, wanted: &[(PartitionKey, Wanted)], rows: &mut [Option<Row>]) {
+    pub(super) fn refer_idle(
+        &self,
+        wanted: &[(PartitionKey, PartitionRequest)],
+        rows: &mut [Option<Row>],
+    ) {
         let Some(mode) = Mode::of(self.broker, self.call) else { return };
         let image = self.broker.context.metadata.image();
         for ((key, wanted), row) in wanted.iter().zip(rows) {
@@ -129,7 +133,7 @@ impl Reader<'_> {
                 && row.data.error_code.is_ok()
                 && wanted.fetch_offset >= self.readable_end(&row.data)
                 && let Ok((name, _)) = resolve(&image, key)
-                && mode.has_lingered(&name, wanted.fetch_offset)
+                && mode.has_waited_at_end(&name, wanted.fetch_offset)
             {
                 mode.refer(&name);
                 let is_reachable = |leader: &NodeId| {
@@ -137,8 +141,8 @@ impl Reader<'_> {
                     let state = image.partition(&name);
                     state.is_some_and(|state| !mode.offline(state, here).contains(leader))
                 };
-                *row = match self.way_back(&image, &name, wanted).filter(is_reachable) {
-                    Some(leader) => Row::sent_back(key, leader),
+                *row = match self.redirect_target(&image, &name, wanted).filter(is_reachable) {
+                    Some(leader) => Row::redirect_to_leader(key, leader),
                     None => Row::failed(key, ErrorCode::NotLeaderOrFollower),
                 };
             }
@@ -156,7 +160,7 @@ impl Reader<'_> {
     pub(super) async fn read(
         &self,
         limits: &Limits,
-        wanted: &[(PartitionKey, Wanted)],
+        wanted: &[(PartitionKey, PartitionRequest)],
         rows: &mut [Option<Row>],
     ) -> Option<Lease> {
         let requested = wanted
@@ -209,7 +213,7 @@ impl Reader<'_> {
     /// Reads the missing rows within `fetch_budget`, and returns the bytes of their records.
     async fn fill(
         &self,
-        wanted: &[(PartitionKey, Wanted)],
+        wanted: &[(PartitionKey, PartitionRequest)],
         rows: &mut [Option<Row>],
         mut fetch_budget: FetchBudget,
     ) -> usize {
@@ -229,7 +233,7 @@ impl Reader<'_> {
         image: &Image,
         mode: Option<&Mode<'_>>,
         key: &PartitionKey,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
         fetch_budget: &mut FetchBudget,
     ) -> Row {
         let (name, topic) = match resolve(image, key) {
@@ -253,7 +257,9 @@ impl Reader<'_> {
                 Err(code) => return self.failed(image, key, &name, wanted, code),
             };
         // This comes before any use of the partition's lock, which a hung disk may hold.
-        if mode.is_none() && state.is_some_and(|state| self.turns_away(image, state, &partition)) {
+        if mode.is_none()
+            && state.is_some_and(|state| self.refuses_as_follower(image, state, &partition))
+        {
             return self.failed(image, key, &name, wanted, ErrorCode::NotLeaderOrFollower);
         }
         let seen = partition.changes.count();
@@ -312,7 +318,7 @@ impl Reader<'_> {
         image: &Image,
         mode: &Mode<'_>,
         partition: &Partition,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
         request: ReadRequest,
     ) -> Result<Found, ErrorCode> {
         mode.check_epoch(image, partition, wanted.current_leader_epoch)?;
@@ -332,7 +338,7 @@ impl Reader<'_> {
         &self,
         partition: &Partition,
         key: &PartitionKey,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
         mut request: ReadRequest,
         elsewhere: Option<NodeId>,
         allows_disk: bool,
@@ -445,7 +451,7 @@ impl Reader<'_> {
         state: &state::Partition,
         key: &PartitionKey,
         partition: &Partition,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
     ) -> Option<NodeId> {
         if self.rack.is_empty()
             || state.leader != Some(self.broker.context.node_id)
@@ -458,7 +464,12 @@ impl Reader<'_> {
     }
 
     /// Whether another node leads, and this one must not serve the client in its place.
-    fn turns_away(&self, image: &Image, state: &state::Partition, partition: &Partition) -> bool {
+    fn refuses_as_follower(
+        &self,
+        image: &Image,
+        state: &state::Partition,
+        partition: &Partition,
+    ) -> bool {
         let context = &self.broker.context;
         if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
@@ -472,10 +483,15 @@ impl Reader<'_> {
     }
 
     /// The leader to name as the preferred replica. A client without a rack may ignore that field.
-    fn way_back(&self, image: &Image, name: &TopicPartition, wanted: &Wanted) -> Option<NodeId> {
+    fn redirect_target(
+        &self,
+        image: &Image,
+        name: &TopicPartition,
+        wanted: &PartitionRequest,
+    ) -> Option<NodeId> {
         let state = image.partition(name).filter(|_| !self.rack.is_empty())?;
         let view = View::of(&self.broker.context, self.call, image);
-        nearby::way_back(view, state, wanted.current_leader_epoch)
+        nearby::redirect_target(view, state, wanted.current_leader_epoch)
     }
 
     /// Where the client's log diverges from ours, if the epoch of its last record says so
@@ -484,7 +500,7 @@ impl Reader<'_> {
     fn diverging_epoch(
         &self,
         partition: &Partition,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
     ) -> Result<Option<EpochEndOffset>, Error> {
         if !wanted.last_fetched_epoch.is_known() {
             return Ok(None);
@@ -521,7 +537,7 @@ impl Reader<'_> {
         image: &Image,
         key: &PartitionKey,
         name: &TopicPartition,
-        wanted: &Wanted,
+        wanted: &PartitionRequest,
         code: ErrorCode,
     ) -> Row {
         let is_local = matches!(
@@ -532,9 +548,9 @@ impl Reader<'_> {
         );
         if is_local
             && Mode::of(self.broker, self.call).is_none()
-            && let Some(leader) = self.way_back(image, name, wanted)
+            && let Some(leader) = self.redirect_target(image, name, wanted)
         {
-            return Row::sent_back(key, leader);
+            return Row::redirect_to_leader(key, leader);
         }
         let mut row = Row::failed(key, code);
         let leads_elsewhere =
@@ -566,7 +582,7 @@ fn only_offsets(key: &PartitionKey, offsets: Offsets) -> Row {
 
 /// The racks of the replicas that clients of this listener can be sent to.
 fn racks(view: View<'_>, state: &state::Partition) -> BTreeMap<NodeId, String> {
-    let usable = state.replicas.iter().filter(|id| nearby::is_fit(view, state, **id));
+    let usable = state.replicas.iter().filter(|id| nearby::is_eligible(view, state, **id));
     let known = usable.filter_map(|id| {
         let broker = view.image.broker(*id)?;
         view.endpoint(broker)?;

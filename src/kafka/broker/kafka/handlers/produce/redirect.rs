@@ -18,7 +18,7 @@ pub(super) struct Redirect {
 }
 
 impl Redirect {
-    pub(super) fn among(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
+    pub(super) fn find_in(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
         let mut found = Vec::new();
         for topic in topics {
             for (index, row) in &topic.rows {

@@ -8,7 +8,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::ProduceFailure;
 use crate::kafka::handlers::common;
-use crate::kafka::handlers::recompress::Storing;
+use crate::kafka::handlers::recompress::StorageRules;
 use crate::kafka::{read_only, writability};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
@@ -32,7 +32,7 @@ const PRODUCE_TARGETS_MAX: usize = 32;
 pub(super) struct Target {
     pub(super) name: TopicName,
     pub(super) validation: Option<Validation>,
-    pub(super) storing: Storing,
+    pub(super) storage_rules: StorageRules,
     /// The topic's id, or zero if there is no such topic.
     id: TopicId,
     partition_count: usize,
@@ -42,12 +42,12 @@ pub(super) struct Target {
 
 /// The targets of one connection.
 #[derive(Debug, Default)]
-pub(in crate::kafka) struct Targets(Mutex<Known>);
+pub(in crate::kafka) struct Targets(Mutex<Cache>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Cache {
     /// The counts of applied metadata entries and of settings reloads that `targets` are valid for.
-    basis: (u64, u64),
+    generation: (u64, u64),
     targets: Vec<Arc<Target>>,
 }
 
@@ -60,16 +60,16 @@ impl Targets {
         image: &Image,
         topic: &TopicProduceData,
     ) -> Result<Arc<Target>, ErrorCode> {
-        let basis = (image.applied_count(), broker.context.config.reload_count());
+        let generation = (image.applied_count(), broker.context.config.reload_count());
         let mut known = self.0.lock();
-        if std::mem::replace(&mut known.basis, basis) != basis {
+        if std::mem::replace(&mut known.generation, generation) != generation {
             known.targets.clear();
         }
-        let is_meant = |target: &&Arc<Target>| match call.version >= TOPIC_IDS_SINCE {
+        let is_requested = |target: &&Arc<Target>| match call.version >= TOPIC_IDS_SINCE {
             true => target.id == topic.topic_id,
             false => target.name.as_str() == topic.name.as_str(),
         };
-        if let Some(target) = known.targets.iter().find(is_meant) {
+        if let Some(target) = known.targets.iter().find(is_requested) {
             return Ok(Arc::clone(target));
         }
         let target = Arc::new(Target::of(broker, image, authorize(call, image, topic)?));
@@ -90,7 +90,11 @@ impl Target {
         let statics = broker.context.statics();
         Self {
             validation: Validation::of(image.state(), &name),
-            storing: Storing::of(&image.config_layers(topic, broker.context.node_id, &statics)),
+            storage_rules: StorageRules::of(&image.config_layers(
+                topic,
+                broker.context.node_id,
+                &statics,
+            )),
             id: topic.map_or(TopicId::ZERO, |topic| topic.id),
             partition_count: topic.map_or(0, |topic| topic.partition_count()),
             refusal: writability::check_writable(image, &name).err(),

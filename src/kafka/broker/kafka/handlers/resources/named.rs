@@ -67,8 +67,8 @@ pub(in super::super) fn describe(
 /// Once three quarters of the capacity for such resources are used, refuses users who have added
 /// many.
 fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
-    let is_crowded = count > named::RESOURCES_MAX / 4 * 3;
-    if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_crowded) {
+    let is_nearly_full = count > named::RESOURCES_MAX / 4 * 3;
+    if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_nearly_full) {
         return Ok(());
     }
     let message = "this user may configure no more groups; delete unused configs".to_owned();

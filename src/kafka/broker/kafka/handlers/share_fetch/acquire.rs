@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::request::{Refusal, Scope};
-use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
+use crate::delivery::{Error, FetchedRecords, Limits, PartitionId, Queue, Waiting};
 use crate::limits::delivery::{RETRY_MS, STORE_WAIT_MS};
 use purlin_admin_api::receipts::FetchMode;
 use purlin_base::env::budget::Lease;
@@ -69,7 +69,7 @@ pub(super) struct AcquireParams {
 /// One partition of a fetch.
 pub(super) struct Slot {
     pub(super) id: PartitionId,
-    pub(super) outcome: Option<Result<Taken, Refusal>>,
+    pub(super) outcome: Option<Result<FetchedRecords, Refusal>>,
     kind: Kind,
     /// Whether the partition is new to the session. The group may have been reset while the member
     /// was away, so the queue must then be confirmed even if it has no records.
@@ -94,24 +94,24 @@ impl Slot {
             return;
         }
         let wait = Duration::from_millis(STORE_WAIT_MS);
-        let look = async {
-            match self.look(scope, wake).await {
+        let attempt = async {
+            match self.try_acquire(scope, wake).await {
                 // After a reset or a new leader epoch, this node may still lead.
                 Err(Error::Fenced | Error::NotLeader | Error::NoState)
                     if self.queue.take().is_some() =>
                 {
-                    self.look(scope, wake).await
+                    self.try_acquire(scope, wake).await
                 }
                 result => result,
             }
         };
-        match timeout(wait, look).await.unwrap_or(Err(Error::Unavailable)) {
+        match timeout(wait, attempt).await.unwrap_or(Err(Error::Unavailable)) {
             Ok(has_records) => self.has_records = has_records,
             Err(error) => self.fail(scope, error),
         }
     }
 
-    async fn look(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
+    async fn try_acquire(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
         let queue = match &mut self.queue {
             Some((queue, waiting)) => {
                 waiting.renew();
@@ -216,7 +216,7 @@ pub(super) async fn acquire(
 fn announce(slots: &mut [Slot]) {
     let mut turns = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.has_records) {
-        slot.outcome = Some(Ok(Taken::default()));
+        slot.outcome = Some(Ok(FetchedRecords::default()));
         turns.extend(slot.queue.take());
     }
     if !turns.is_empty() {
@@ -296,7 +296,7 @@ async fn take(
     lease.shrink_to(total);
     for slot in slots {
         if let (Some(queue), Some(Ok(taken))) = (slot.ready(), &mut slot.outcome)
-            && let Err(error) = queue.hand_over(scope.member.owner, taken).await
+            && let Err(error) = queue.wait_for_stored_locks(scope.member.owner, taken).await
         {
             slot.outcome = None;
             slot.fail(scope, error);

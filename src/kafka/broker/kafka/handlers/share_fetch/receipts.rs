@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::request::{Acks, Refusal, Scope};
-use crate::delivery::state::{ReceiptAck, Redemption};
+use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use crate::delivery::{Error, PartitionId};
 use crate::limits::delivery::STORE_WAIT_MS;
 use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
@@ -38,7 +38,7 @@ fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
 }
 
 /// Applies and stores all acknowledgements. Returns a byte for each, which is 1 if it is lost.
-pub(in crate::kafka::handlers) async fn redeem(
+pub(in crate::kafka::handlers) async fn acknowledge_receipts(
     scope: &Scope<'_>,
     acks: &Acks,
 ) -> BTreeMap<PartitionId, Result<Bytes, Refusal>> {
@@ -59,12 +59,13 @@ async fn redeem_in(
     let acks: Option<Vec<_>> = batches.iter().map(parse).collect();
     let acks = acks.filter(|acks| acks.len() <= RECEIPTS_MAX);
     let acks = acks.ok_or_else(|| Refusal::invalid("the receipts are malformed, or too many"))?;
-    let stored = async { scope.queue(id).await?.redeem(&acks).await };
+    let stored = async { scope.queue(id).await?.acknowledge_receipts(&acks).await };
     let result = timeout(Duration::from_millis(STORE_WAIT_MS), stored).await;
     match result.unwrap_or(Err(Error::Unavailable)) {
-        Ok(results) => {
-            Ok(results.iter().map(|redemption| u8::from(*redemption == Redemption::Lost)).collect())
-        }
+        Ok(results) => Ok(results
+            .iter()
+            .map(|redemption| u8::from(*redemption == ReceiptAckResult::Lost))
+            .collect()),
         // The group was deleted, and its locks with it.
         Err(Error::NoState) => Ok(vec![1; acks.len()].into()),
         Err(error) => Err(scope.refusal(id, error)),
