@@ -1,4 +1,7 @@
 //! Sends batches to their partition's leader, until each is stored, refused or late.
+//!
+//! The client's [`writer`] builds the requests and classifies the responses. This module adds the
+//! deadline, idempotency keys, and the errors that an HTTP caller sees.
 
 use super::TopicRules;
 use crate::{Error, Port, Session};
@@ -7,13 +10,12 @@ use bytes::Bytes;
 use purlin_admin_api::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
-};
+use purlin_base::protocol::messages::produce::ProduceRequest;
 use purlin_base::protocol::records::BatchHeader;
-use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::types::{NodeId, Offset, TimestampMs};
 use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Purpose};
+use purlin_client_core::writer::{self, Acks, BatchResult, WriteOutcome};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -121,7 +123,7 @@ impl Link {
         code: ErrorCode,
         message: Option<&str>,
     ) -> ClientError {
-        ClientError::refused(format!("writing to {}-{partition}", self.topic.name), code, message)
+        writer::write_error(&self.topic.name, partition, code, message)
     }
 
     pub(super) async fn send(
@@ -230,15 +232,13 @@ impl Exchange<'_> {
 
     /// Begins an attempt at the batches without an outcome.
     fn request(&mut self) -> ProduceRequest {
-        let mut topic = TopicProduceData { topic_id: self.link.topic.id, ..Default::default() };
-        for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
+        let partition = self.partition;
+        let pending = self.batches.iter_mut().filter(|batch| batch.outcome.is_none());
+        let entries = pending.map(|batch| {
             batch.open_attempts += 1;
-            topic.partition_data.push(PartitionProduceData {
-                index: PartitionIndex(self.partition),
-                records: Some(batch.bytes.clone()),
-                ..Default::default()
-            });
-        }
+            (partition, batch.bytes.clone())
+        });
+        let mut topic = writer::topic("", self.link.topic.id, entries);
         let has_key = |batch: &Batch| {
             BatchHeader::parse(&batch.bytes).is_ok_and(|header| header.has_idempotency_key())
         };
@@ -246,12 +246,7 @@ impl Exchange<'_> {
             let count = self.link.topic.leaders.len();
             topic.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
         }
-        ProduceRequest {
-            acks: -1,
-            timeout_ms: COMMIT_WAIT_MS,
-            topic_data: vec![topic],
-            ..Default::default()
-        }
+        writer::request(Acks::All, COMMIT_WAIT_MS, vec![topic])
     }
 
     async fn attempt(&mut self) -> Result<(), ClientError> {
@@ -266,57 +261,41 @@ impl Exchange<'_> {
             connection => connection?,
         };
         let response = connection.call_within(&self.request(), RESPONSE_WAIT, i16::MAX).await?;
-        if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
+        if let Some(end) = writer::throttled_until(&response) {
             let mut until = link.throttle.0.lock();
-            *until = until.max(Some(Instant::now() + Duration::from_millis(ms)));
+            *until = until.max(Some(end));
         }
-        let mut rows = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let mut result = Ok(());
+        let mut results = writer::results(&response);
+        let mut attempt = Ok(());
         for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
             let missing = || link.refusal(self.partition, ErrorCode::UnknownServerError, None);
-            let row = rows.next().ok_or_else(missing)?;
-            batch.open_attempts -= u32::from(!may_follow_append(row));
-            let is_full = row.error_code == ErrorCode::ThrottlingQuotaExceeded;
-            batch.full_for = is_full.then(|| time_until_capacity(&link.topic, row));
-            match outcome(link, row) {
-                Err(cause) if cause.is_retriable() && !is_full => {
-                    let named = row.current_leader.leader_id;
-                    self.hint = Some(named).filter(|node| ![NodeId::NONE, leader].contains(node));
-                    result = Err(cause);
-                }
-                outcome => batch.outcome = Some(outcome),
+            let result = results.next().ok_or_else(missing)?;
+            batch.open_attempts -= u32::from(!result.is_indeterminate());
+            let outcome = result.outcome();
+            let is_full = outcome == WriteOutcome::QuotaExceeded;
+            batch.full_for = is_full.then(|| time_until_capacity(&link.topic, result));
+            if let WriteOutcome::Written { base_offset, append_time } = outcome {
+                let earlier_count = result.tagged_fields().count(KEY_RECORDS_TAG);
+                batch.outcome =
+                    Some(Ok(Stored { offset: base_offset, append_time, earlier_count }));
+                continue;
+            }
+            let cause = result.error(&link.topic.name);
+            if cause.is_retriable() && !is_full {
+                let (named, _) = result.current_leader();
+                self.hint = Some(named).filter(|node| ![NodeId::NONE, leader].contains(node));
+                attempt = Err(cause);
+            } else {
+                batch.outcome = Some(Err(cause));
             }
         }
-        result
+        attempt
     }
-}
-
-fn outcome(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
-    if row.error_code == ErrorCode::None {
-        let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
-        let earlier_count = row.unknown_tagged_fields.count(KEY_RECORDS_TAG);
-        return Ok(Stored { offset: row.base_offset, append_time, earlier_count });
-    }
-    let detail =
-        row.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
-    Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
 }
 
 /// How long a partition that has too many idempotency keys needs until it can take another.
-fn time_until_capacity(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
-    let age_ms = row.unknown_tagged_fields.count(KEY_AGE_TAG).unwrap_or(0) as u64;
+fn time_until_capacity(topic: &TopicRules, result: BatchResult<'_>) -> Duration {
+    let age_ms = result.tagged_fields().count(KEY_AGE_TAG).unwrap_or(0) as u64;
     Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))
         + KEY_EXPIRY_SLACK
-}
-
-/// Whether the leader may have appended the batch in spite of this error.
-fn may_follow_append(row: &PartitionProduceResponse) -> bool {
-    matches!(
-        row.error_code,
-        ErrorCode::NotLeaderOrFollower
-            | ErrorCode::RequestTimedOut
-            | ErrorCode::NotEnoughReplicasAfterAppend
-            | ErrorCode::KafkaStorageError
-            | ErrorCode::UnknownServerError
-    )
 }

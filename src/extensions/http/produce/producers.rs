@@ -9,10 +9,10 @@ use super::plan::Stamp;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::types::{Sequence, TopicId};
 use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Retry};
+use purlin_client_core::writer;
 use std::collections::HashMap;
 use tokio::time::{Instant, timeout_at};
 
@@ -80,15 +80,11 @@ impl Producers {
 
 /// Whether the log disagrees about the id's earlier batches, as after a loss of records.
 fn is_outdated(failure: &Failure) -> bool {
-    use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId};
-    matches!(
-        failure.cause.code(),
-        Some(OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch)
-    )
+    failure.cause.code().is_some_and(writer::is_sequence_error)
 }
 
 async fn allocate(link: &Link, partition: i32, deadline: Instant) -> Result<Stamp, ClientError> {
-    let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
+    let request = writer::producer_id_request();
     let refusal = |code| link.refusal(partition, code, Some("the cluster gave no producer id"));
     let attempt = || async {
         let given = link.session.cluster.call_any(&request).await?;

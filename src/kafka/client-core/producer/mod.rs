@@ -14,6 +14,7 @@ mod responses;
 pub(super) mod sender;
 mod transaction;
 
+pub use crate::writer::Acks;
 pub use outcome::{Acknowledged, Delivery};
 pub use transaction::{
     GroupOffsets, TransactionError, TransactionOptions, TransactionVersion, TransactionalProducer,
@@ -31,30 +32,6 @@ use tokio::sync::Semaphore;
 
 /// Bytes of records that a producer holds before `send` waits, by default.
 const CLIENT_BUFFER_BYTES_DEFAULT: usize = 32 * 1024 * 1024;
-
-/// Who must have a record before it counts as acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Acks {
-    /// Nobody: the record is forgotten once it is sent.
-    None,
-    /// The leader.
-    Leader,
-    /// Every in-sync replica.
-    #[default]
-    All,
-}
-
-impl Acks {
-    /// The number on the wire.
-    #[must_use]
-    pub fn to_i16(self) -> i16 {
-        match self {
-            Self::None => 0,
-            Self::Leader => 1,
-            Self::All => -1,
-        }
-    }
-}
 
 /// Settings of a producer.
 #[derive(Debug, Clone)]

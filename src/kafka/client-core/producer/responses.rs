@@ -2,16 +2,15 @@
 //! it under a new producer id, or fails it.
 
 use super::accumulator::State;
+use super::batch::Batch;
 use super::outcome::Acknowledged;
 use super::sender::{Sender, Sent, partition_queue};
-use super::{Acks, batch::Batch};
+use crate::Error;
 use crate::coordinator::BUSY_BACKOFF_MS;
-use crate::{Address, Error};
+use crate::writer::{self, Acks, BatchResult, WriteOutcome};
 use purlin_base::env::backoff::Backoff;
-use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
+use purlin_base::protocol::messages::produce::ProduceResponse;
 use purlin_base::types::{NodeId, Offset, TimestampMs};
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// What to do with one batch.
@@ -22,9 +21,9 @@ enum BatchOutcome {
         append_time: Option<TimestampMs>,
     },
     /// Retry the same bytes after a back-off.
-    Again(String),
+    Retry(String),
     /// Retry at once, because the response named the new leader.
-    Elsewhere(String),
+    RetryAtNewLeader(String),
     /// Retry soon, because the producer's previous transaction is still completing.
     Busy(String),
     /// The batch was not stored, because its sequence or producer epoch does not fit.
@@ -43,24 +42,23 @@ impl Sender {
     ) {
         match result {
             Ok(response) => {
-                if response.throttle_time_ms > 0 {
-                    let wait = Duration::from_millis(response.throttle_time_ms as u64);
-                    self.quiet_until.insert(node, Instant::now() + wait);
+                if let Some(until) = writer::throttled_until(&response) {
+                    self.backoff_until.insert(node, until);
                 }
                 for sent in sent {
                     let outcome = self.outcome(&sent, &response);
-                    self.carry(sent, outcome);
+                    self.apply(sent, outcome);
                 }
             }
             Err(error) if error.is_retriable() || error == Error::Closed => {
                 self.refresh_wanted = true;
                 for sent in sent {
-                    self.carry(sent, BatchOutcome::Again(error.to_string()));
+                    self.apply(sent, BatchOutcome::Retry(error.to_string()));
                 }
             }
             Err(error) => {
                 for sent in sent {
-                    self.carry(sent, BatchOutcome::Refused(error.clone()));
+                    self.apply(sent, BatchOutcome::Refused(error.clone()));
                 }
             }
         }
@@ -71,31 +69,14 @@ impl Sender {
             return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
         }
         let id = self.cluster.topic(&sent.topic).map(|info| info.id);
-        let partition_response = response
-            .responses
-            .iter()
-            .filter(|topic| {
-                *topic.name == *sent.topic || (topic.name.is_empty() && Some(topic.topic_id) == id)
-            })
-            .flat_map(|topic| &topic.partition_responses)
-            .find(|partition| partition.index.0 == sent.partition);
-        let Some(partition_response) = partition_response else {
-            return BatchOutcome::Again("the broker's response omits the partition".to_owned());
+        let Some(result) = writer::result_of(response, &sent.topic, id, sent.partition) else {
+            return BatchOutcome::Retry("the broker's response omits the partition".to_owned());
         };
-        let outcome = classify(sent, partition_response);
-        let moved = matches!(
-            partition_response.error_code,
-            ErrorCode::NotLeaderOrFollower
-                | ErrorCode::LeaderNotAvailable
-                | ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::InconsistentTopicId
-                | ErrorCode::FencedLeaderEpoch
-                | ErrorCode::KafkaStorageError
-        );
-        if moved && self.learns_leader(sent, partition_response, response) {
+        let outcome = decide(sent, result);
+        let moved = result.outcome() == WriteOutcome::StaleMetadata;
+        if moved && self.learn_leader(sent, result, response) {
             return match outcome {
-                BatchOutcome::Again(cause) => BatchOutcome::Elsewhere(cause),
+                BatchOutcome::Retry(cause) => BatchOutcome::RetryAtNewLeader(cause),
                 other => other,
             };
         }
@@ -104,25 +85,19 @@ impl Sender {
     }
 
     /// Records the new leader if the response names one. Returns whether it can be used at once.
-    fn learns_leader(
+    fn learn_leader(
         &self,
         sent: &Sent,
-        partition_response: &PartitionProduceResponse,
+        result: BatchResult<'_>,
         response: &ProduceResponse,
     ) -> bool {
-        let hint = (
-            partition_response.current_leader.leader_id,
-            partition_response.current_leader.leader_epoch,
-        );
-        let endpoint = response.node_endpoints.iter().find(|endpoint| endpoint.node_id == hint.0);
-        let address = endpoint.and_then(|endpoint| {
-            Some(Address::new(endpoint.host.to_string(), u16::try_from(endpoint.port).ok()?))
-        });
+        let hint = result.current_leader();
+        let address = writer::leader_address(response, hint.0);
         self.cluster.learn_leader(&sent.topic, sent.partition, hint, address)
     }
 
     /// Applies `outcome` to a batch that was in flight: completes it, or queues it again.
-    fn carry(&mut self, sent: Sent, outcome: BatchOutcome) {
+    fn apply(&mut self, sent: Sent, outcome: BatchOutcome) {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
         let state = &mut *guard;
@@ -142,14 +117,14 @@ impl Sender {
                 accumulator.resolve(state, batch, Ok(stored));
             }
             BatchOutcome::Refused(error) => accumulator.resolve(state, batch, Err(error)),
-            BatchOutcome::Again(cause) | BatchOutcome::Busy(cause) => {
+            BatchOutcome::Retry(cause) | BatchOutcome::Busy(cause) => {
                 let wait = Backoff::new(backoff_ms).after(batch.attempts);
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
-                self.trouble = Some(cause);
+                self.last_error = Some(cause);
                 queue.put_back(batch);
             }
-            BatchOutcome::Elsewhere(cause) => {
+            BatchOutcome::RetryAtNewLeader(cause) => {
                 queue.paused_until = None;
                 batch.last_error = Some(cause);
                 queue.put_back(batch);
@@ -203,47 +178,37 @@ fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: 
     }
 }
 
-fn classify(sent: &Sent, partition_response: &PartitionProduceResponse) -> BatchOutcome {
-    let code = partition_response.error_code;
-    let said = || match &partition_response.error_message {
+/// Chooses what the producer does with a batch for which the leader has responded.
+fn decide(sent: &Sent, result: BatchResult<'_>) -> BatchOutcome {
+    let code = result.code();
+    let cause = || match result.batch_message() {
         Some(message) if !message.is_empty() => format!("{}: {message}", code.name()),
         _ => code.name().to_owned(),
     };
-    let what = || format!("writing to {}-{}", sent.topic, sent.partition);
-    match code {
-        ErrorCode::None => {
-            let time = partition_response.log_append_time_ms;
-            let append_time = (time >= 0).then_some(TimestampMs(time));
-            BatchOutcome::Stored { base_offset: partition_response.base_offset, append_time }
+    match result.outcome() {
+        WriteOutcome::Written { base_offset, append_time } => {
+            BatchOutcome::Stored { base_offset, append_time }
         }
-        // The batch was stored before, at an offset that the broker no longer knows.
-        ErrorCode::DuplicateSequenceNumber => {
+        WriteOutcome::Duplicate => {
             BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None }
         }
-        ErrorCode::OutOfOrderSequenceNumber
-        | ErrorCode::UnknownProducerId
-        | ErrorCode::InvalidProducerEpoch
-            if sent.batch.stamp.is_some() =>
-        {
-            BatchOutcome::OutOfSequence(Error::refused(
-                what(),
+        WriteOutcome::SequenceError if sent.batch.stamp.is_some() => {
+            let message = result.batch_message();
+            BatchOutcome::OutOfSequence(writer::write_error(
+                &sent.topic,
+                sent.partition,
                 code,
-                partition_response.error_message.as_deref(),
+                message,
             ))
         }
-        ErrorCode::ConcurrentTransactions => BatchOutcome::Busy(said()),
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if sent.batch.count() > 1 => {
-            BatchOutcome::Split
+        WriteOutcome::ConcurrentTransaction => BatchOutcome::Busy(cause()),
+        WriteOutcome::TooLarge if sent.batch.count() > 1 => BatchOutcome::Split,
+        WriteOutcome::StaleMetadata | WriteOutcome::QuotaExceeded | WriteOutcome::Retriable => {
+            BatchOutcome::Retry(cause())
         }
-        code if code.is_retriable() => BatchOutcome::Again(said()),
-        code => {
-            let mut message = partition_response.error_message.as_ref().map(ToString::to_string);
-            // The error of the first refused record is more specific than the batch's.
-            let first = partition_response.record_errors.first();
-            if let Some(text) = first.and_then(|error| error.batch_index_error_message.as_ref()) {
-                message = Some(text.to_string());
-            }
-            BatchOutcome::Refused(Error::Refused { what: what(), code, message })
-        }
+        WriteOutcome::SequenceError
+        | WriteOutcome::TooLarge
+        | WriteOutcome::InvalidRecords
+        | WriteOutcome::Fatal => BatchOutcome::Refused(result.error(&sent.topic)),
     }
 }

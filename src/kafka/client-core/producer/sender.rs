@@ -1,29 +1,23 @@
 //! The task that drains a producer's batches: groups them by leader, keeps a few requests open
 //! per broker, and goes on with whatever each response requires.
 
-use super::Acks;
 use super::accumulator::{Accumulator, Identity, PartitionQueue, State};
 use super::batch::Batch;
 use super::transaction::{Partitions, TransactionVersion};
 use crate::cluster::{Cluster, Purpose, TopicInfo};
 use crate::connection::Connection;
+use crate::writer::{self, Acks, VERSION_BY_NAME_MAX};
 use crate::{Error, limits};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin_base::protocol::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
-use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use purlin_base::types::{NodeId, TopicId};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// The last version that names topics, for brokers whose metadata has no topic ids.
-const VERSION_BY_NAME_MAX: i16 = 12;
 
 pub(super) struct Sender {
     pub(super) cluster: Arc<Cluster>,
@@ -32,15 +26,15 @@ pub(super) struct Sender {
     open_requests: HashMap<NodeId, usize>,
     connecting: HashSet<NodeId>,
     /// When each broker may be used again, after throttling or a failed connection.
-    pub(super) quiet_until: HashMap<NodeId, Instant>,
+    pub(super) backoff_until: HashMap<NodeId, Instant>,
     refreshing: bool,
     pub(super) refresh_wanted: bool,
     refresh_not_before: Instant,
-    identifying: bool,
+    awaits_producer_id: bool,
     /// Whether partitions are being added to the transaction.
     registering: bool,
     /// The most recent error, which is reported for batches that time out.
-    pub(super) trouble: Option<String>,
+    pub(super) last_error: Option<String>,
 }
 
 /// A batch in flight.
@@ -91,20 +85,20 @@ impl Sender {
             events: FuturesUnordered::new(),
             open_requests: HashMap::new(),
             connecting: HashSet::new(),
-            quiet_until: HashMap::new(),
+            backoff_until: HashMap::new(),
             refreshing: false,
             refresh_wanted: false,
             refresh_not_before: Instant::now(),
-            identifying: false,
+            awaits_producer_id: false,
             registering: false,
-            trouble: None,
+            last_error: None,
         }
     }
 
     /// Gets the first producer id, so that a cluster that hands none out is found at the start.
     pub(super) async fn acquire_producer_id(&mut self) -> Result<(), Error> {
         if self.accumulator.options.idempotence {
-            let identity = identify(self.cluster.clone()).await?;
+            let identity = init_producer_id(self.cluster.clone()).await?;
             self.accumulator.lock().identity = Some(identity);
         }
         Ok(())
@@ -117,7 +111,7 @@ impl Sender {
             let plan = self.plan(now);
             let wake = plan.wake;
             let sent_some = !plan.requests.is_empty();
-            self.carry_out(plan, now);
+            self.execute(plan, now);
             if sent_some {
                 continue;
             }
@@ -197,7 +191,7 @@ impl Sender {
                 return;
             }
             let Some(batch) = queue.waiting.pop_front() else { return };
-            let last = batch.last_error.clone().or_else(|| self.trouble.clone());
+            let last = batch.last_error.clone().or_else(|| self.last_error.clone());
             let error = Error::DeliveryTimeout {
                 topic: topic.to_string(),
                 partition: partition as i32,
@@ -299,7 +293,7 @@ impl Sender {
     /// Whether the broker can be sent the batch now.
     fn has_capacity(&self, node: NodeId, front: &Batch, plan: &mut Plan, now: Instant) -> bool {
         let options = &self.accumulator.options;
-        if let Some(moment) = self.quiet_until.get(&node).filter(|moment| **moment > now) {
+        if let Some(moment) = self.backoff_until.get(&node).filter(|moment| **moment > now) {
             plan.wake_at(*moment);
             return false;
         }
@@ -316,7 +310,7 @@ impl Sender {
         planned == 0 || planned + front.bytes() <= limits::CLIENT_REQUEST_BYTES_MAX
     }
 
-    fn carry_out(&mut self, plan: Plan, now: Instant) {
+    fn execute(&mut self, plan: Plan, now: Instant) {
         for (node, request) in plan.requests {
             self.dispatch(node, request.sent);
         }
@@ -337,10 +331,11 @@ impl Sender {
             self.refresh_not_before = now + backoff;
             self.events.push(Box::pin(refresh(self.cluster.clone(), self.accumulator.clone())));
         }
-        if plan.identity_wanted && !self.identifying {
-            self.identifying = true;
+        if plan.identity_wanted && !self.awaits_producer_id {
+            self.awaits_producer_id = true;
             let cluster = self.cluster.clone();
-            self.events.push(Box::pin(async move { Event::Identified(identify(cluster).await) }));
+            self.events
+                .push(Box::pin(async move { Event::Identified(init_producer_id(cluster).await) }));
         }
         if !plan.register.is_empty() && !self.registering {
             self.register(plan.register);
@@ -367,7 +362,7 @@ impl Sender {
             }
             sent.batch.attempts += 1;
         }
-        let (request, by_name) = self.request(&mut sent);
+        let request = self.request(&mut sent);
         let Some(connection) = self.cluster.open_connection(node, Purpose::Produce) else {
             let error = Error::Closed;
             let event = Event::Responded { node, sent, response: Err(error) };
@@ -381,7 +376,7 @@ impl Sender {
         }
         // The broker applies the timeout itself. A second beyond it, the connection counts as lost.
         let timeout = Duration::from_millis(options.request_timeout_ms + 1_000);
-        let version_max = if by_name { VERSION_BY_NAME_MAX } else { i16::MAX };
+        let version_max = writer::version_max(&request);
         let session = self.accumulator.session.as_ref();
         let version_max =
             session.map_or(version_max, |session| session.produce_version_max().min(version_max));
@@ -400,48 +395,31 @@ impl Sender {
         }));
     }
 
-    /// The request, and whether it must name topics because an id is not known.
-    fn request(&self, sent: &mut [Sent]) -> (ProduceRequest, bool) {
-        let mut by_name = false;
-        let mut topics: Vec<TopicProduceData> = Vec::new();
+    /// Packs the batches into a request.
+    fn request(&self, sent: &mut [Sent]) -> ProduceRequest {
+        let mut topics = Vec::new();
         let mut packing = Duration::ZERO;
         // A request names each topic once.
         sent.sort_by(|one, other| one.topic.cmp(&other.topic));
-        for sent in sent {
-            let begun = Instant::now();
-            let records = sent.batch.pack();
-            packing += begun.elapsed();
-            let data = PartitionProduceData {
-                index: PartitionIndex(sent.partition),
-                records: Some(records),
-                ..PartitionProduceData::default()
-            };
-            match topics.last_mut() {
-                Some(last) if *last.name == *sent.topic => last.partition_data.push(data),
-                _ => {
-                    let info = self.cluster.topic(&sent.topic);
-                    let topic_id = info.map_or(TopicId::ZERO, |info| info.id);
-                    by_name |= topic_id.is_zero();
-                    topics.push(TopicProduceData {
-                        name: Str::from(&*sent.topic),
-                        topic_id,
-                        partition_data: vec![data],
-                        ..TopicProduceData::default()
-                    });
-                }
-            }
+        for of_topic in sent.chunk_by_mut(|one, other| one.topic == other.topic) {
+            let name = Arc::clone(&of_topic[0].topic);
+            let topic_id = self.cluster.topic(&name).map_or(TopicId::ZERO, |info| info.id);
+            let batches = of_topic.iter_mut().map(|sent| {
+                let begun = Instant::now();
+                let records = sent.batch.pack();
+                packing += begun.elapsed();
+                (sent.partition, records)
+            });
+            topics.push(writer::topic(&name, topic_id, batches));
         }
         let packing_ns = u64::try_from(packing.as_nanos()).unwrap_or(u64::MAX);
         self.accumulator.lock().totals.packing_ns += packing_ns;
         let options = &self.accumulator.options;
-        let request = ProduceRequest {
+        let timeout_ms = i32::try_from(options.request_timeout_ms).unwrap_or(i32::MAX);
+        ProduceRequest {
             transactional_id: self.accumulator.session.as_ref().map(|session| session.id()),
-            acks: options.acks.to_i16(),
-            timeout_ms: i32::try_from(options.request_timeout_ms).unwrap_or(i32::MAX),
-            topic_data: topics,
-            ..ProduceRequest::default()
-        };
-        (request, by_name)
+            ..writer::request(options.acks, timeout_ms, topics)
+        }
     }
 
     fn handle(&mut self, event: Event) {
@@ -455,24 +433,24 @@ impl Sender {
             Event::Connected { node, result } => {
                 self.connecting.remove(&node);
                 if let Err(error) = result {
-                    self.trouble = Some(error.to_string());
+                    self.last_error = Some(error.to_string());
                     let wait = Duration::from_millis(self.cluster.options().retry_backoff_ms);
-                    self.quiet_until.insert(node, Instant::now() + wait);
+                    self.backoff_until.insert(node, Instant::now() + wait);
                     self.refresh_wanted = true;
                 }
             }
             Event::Refreshed(result) => {
                 self.refreshing = false;
                 if let Err(error) = result {
-                    self.trouble = Some(error.to_string());
+                    self.last_error = Some(error.to_string());
                     self.refresh_wanted = true;
                 }
             }
             Event::Identified(result) => {
-                self.identifying = false;
+                self.awaits_producer_id = false;
                 match result {
                     Ok(identity) => self.accumulator.lock().identity = Some(identity),
-                    Err(error) => self.trouble = Some(error.to_string()),
+                    Err(error) => self.last_error = Some(error.to_string()),
                 }
             }
             Event::Registered(result) => {
@@ -522,11 +500,8 @@ async fn refresh(cluster: Arc<Cluster>, accumulator: Arc<Accumulator>) -> Event 
     Event::Refreshed(result)
 }
 
-async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
-    let request = InitProducerIdRequest {
-        transaction_timeout_ms: i32::MAX,
-        ..InitProducerIdRequest::default()
-    };
+async fn init_producer_id(cluster: Arc<Cluster>) -> Result<Identity, Error> {
+    let request = writer::producer_id_request();
     let mut retry = cluster.retry();
     loop {
         let error = match cluster.call_any(&request).await {

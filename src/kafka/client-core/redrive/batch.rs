@@ -4,7 +4,8 @@
 use super::log::{Log, Stored};
 use crate::admin::TopicPartition;
 use crate::consumer::Isolation;
-use crate::{Cluster, Error, requests};
+use crate::writer::{self, WriteOutcome};
+use crate::{Cluster, Error};
 use bytes::Bytes;
 use purlin_admin_api::redrive::{Intent, Producer};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -108,28 +109,21 @@ async fn produce(
     batch: Bytes,
 ) -> Result<Option<Refusal>, Error> {
     let (name, index) = &intent.target;
-    let error = |code, message| Error::refused(format!("writing to {name}-{index}"), code, message);
+    let error = |code| writer::write_error(name, *index, code, None);
     let known = cluster.topic(name).zip(cluster.leader(name, *index));
-    let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable, None))?;
+    let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable))?;
     let timeout_ms = i32::try_from(cluster.options().request_timeout_ms / 2).unwrap_or(i32::MAX);
-    let request = requests::produce(name, topic.id, *index, batch, timeout_ms);
+    let request = writer::single_partition_request(name, topic.id, *index, batch, timeout_ms);
     let response = cluster.broker(node).await?.call(&request).await?;
-    let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let row = row.ok_or_else(|| error(ErrorCode::UnknownServerError, None))?;
-    let message =
-        row.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
-    let cause = error(row.error_code, message.or(row.error_message.as_deref()));
-    match row.error_code {
-        ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Ok(None),
-        ErrorCode::MessageTooLarge
-        | ErrorCode::InvalidProducerEpoch
-        | ErrorCode::OutOfOrderSequenceNumber
-        | ErrorCode::RecordListTooLarge
-        | ErrorCode::InvalidRecord
-        | ErrorCode::InvalidTimestamp => Ok(Some(Refusal {
-            cause,
-            culprits: row.record_errors.iter().map(|error| error.batch_index).collect(),
-        })),
-        _ => Err(cause),
+    let result =
+        writer::results(&response).next().ok_or_else(|| error(ErrorCode::UnknownServerError))?;
+    match result.outcome() {
+        WriteOutcome::Written { .. } | WriteOutcome::Duplicate => Ok(None),
+        WriteOutcome::TooLarge | WriteOutcome::InvalidRecords | WriteOutcome::SequenceError
+            if result.code() != ErrorCode::UnknownProducerId =>
+        {
+            Ok(Some(Refusal { cause: result.error(name), culprits: result.invalid_records() }))
+        }
+        _ => Err(result.error(name)),
     }
 }
