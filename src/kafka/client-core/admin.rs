@@ -1,37 +1,45 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
+//!
+//! [`Admin`] has the client's promised API. What only Purlin's own crates need is in small families,
+//! such as [`Users`], which an accessor returns: `admin.users().list()`. A family borrows its client
+//! and is `Copy`, so the future of a call may outlive the expression that made it.
 
 mod access;
 pub mod assessment;
-mod bucket;
+mod controller;
 mod deletions;
+mod errors;
+mod features;
 mod groups;
 pub mod health;
-mod memberships;
-mod partitions;
+mod nodes;
+mod operations;
 pub mod positions;
 mod replicas;
-mod reports;
 mod share;
-mod stop;
 pub mod streams;
 mod transactions;
-mod trust;
 mod verify;
-mod votes;
 
-pub use access::QuotaChange;
+pub use access::{Acls, QuotaChange, Quotas, Users};
+pub use deletions::Deletions;
+pub use features::Features;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
+pub use health::HealthCheck;
+pub use nodes::Nodes;
+pub use operations::Operations;
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
-pub use replicas::{Moves, Replication};
-pub use share::SHARE;
-pub use share::ShareOffset;
+pub use replicas::{Moves, Rebalancer, Replicas, Replication};
+pub use share::{SHARE, ShareOffset, ShareState};
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};
+pub use verify::Audits;
 
 use super::cluster::{Cluster, Snapshot, TopicInfo};
-use super::connection::Connection;
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, Lookup, OffsetQuery, StartAt, list_offsets};
 use super::{Address, Error, requests};
+use controller::moved;
+use errors::{check, left_out};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -44,14 +52,11 @@ use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How many times an administrative request is sent again because the controller moved.
-const CONTROLLER_ATTEMPTS_MAX: u32 = 20;
 
 /// A topic to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -151,38 +156,6 @@ impl Admin {
         Self { cluster }
     }
 
-    fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.cluster.options().request_timeout_ms).unwrap_or(i32::MAX)
-    }
-
-    /// Sends a request to the controller, and repeats it while the controller moves. A request
-    /// whose outcome is unknown is not repeated.
-    async fn to_controller<R: Request>(
-        &self,
-        request: &R,
-        moved: impl Fn(&R::Response) -> bool,
-    ) -> Result<R::Response, Error> {
-        let mut backoff = self.cluster.backoff();
-        loop {
-            let connection = self.controller().await?;
-            let response =
-                self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await?;
-            if !moved(&response) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
-                return Ok(response);
-            }
-            backoff.wait().await;
-            self.cluster.refresh(Some(&[])).await?;
-        }
-    }
-
-    /// The controller, or any broker when that one cannot be reached: brokers pass requests on.
-    async fn controller(&self) -> Result<Connection, Error> {
-        match self.cluster.controller().await {
-            Err(error) if error.is_retriable() => self.cluster.any_connection().await,
-            result => result,
-        }
-    }
-
     /// Creates a topic, or only checks whether that would work.
     ///
     /// # Errors
@@ -215,10 +188,10 @@ impl Admin {
         topics: Vec<CreatableTopic>,
         validate_only: bool,
     ) -> Result<CreateTopicsResponse, Error> {
-        let timeout_ms = self.timeout_ms();
+        let timeout_ms = controller::timeout_ms(&self.cluster);
         let request =
             CreateTopicsRequest { topics, timeout_ms, validate_only, ..Default::default() };
-        self.to_controller(&request, |response| {
+        controller::call(&self.cluster, &request, |response| {
             response.topics.iter().any(|row| moved(row.error_code))
         })
         .await
@@ -229,7 +202,7 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
-        self.delete_saved_topic(name, false).await.0
+        self.deletions().delete_saved_topic(name, false).await.0
     }
 
     /// Raises the number of partitions of a topic to `count`.
@@ -244,14 +217,13 @@ impl Admin {
                 assignments: None,
                 ..CreatePartitionsTopic::default()
             }],
-            timeout_ms: self.timeout_ms(),
+            timeout_ms: controller::timeout_ms(&self.cluster),
             ..CreatePartitionsRequest::default()
         };
-        let response = self
-            .to_controller(&request, |response| {
-                response.results.iter().any(|topic| moved(topic.error_code))
-            })
-            .await?;
+        let response = controller::call(&self.cluster, &request, |response| {
+            response.results.iter().any(|topic| moved(topic.error_code))
+        })
+        .await?;
         let what = format!("adding partitions to topic '{name}'");
         let Some(result) = response.results.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())
@@ -361,7 +333,7 @@ impl Admin {
                 let moved = |response: &IncrementalAlterConfigsResponse| {
                     response.responses.iter().any(|resource| moved(resource.error_code))
                 };
-                self.to_controller(&request, moved).await?
+                controller::call(&self.cluster, &request, moved).await?
             }
         };
         let what = format!("changing settings of {shown}");
@@ -462,6 +434,66 @@ impl Admin {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Admin {
+    /// Lists and changes ACLs.
+    pub fn acls(&self) -> Acls<'_> {
+        Acls::new(&self.cluster)
+    }
+
+    /// Lists and changes SCRAM users, and their memberships of the groups that ACLs name.
+    pub fn users(&self) -> Users<'_> {
+        Users::new(&self.cluster)
+    }
+
+    /// Lists and changes client quotas.
+    pub fn quotas(&self) -> Quotas<'_> {
+        Quotas::new(&self.cluster)
+    }
+
+    /// Reads the state of the controller's rebalancer, and gives it orders.
+    pub fn rebalancer(&self) -> Rebalancer<'_> {
+        Rebalancer::new(&self.cluster)
+    }
+
+    /// Compares the replicas of partitions, and acknowledges losses.
+    pub fn audits(&self) -> Audits<'_> {
+        Audits::new(&self.cluster)
+    }
+
+    /// Changes the metadata quorum, the certificate authority and the bucket.
+    pub fn operations(&self) -> Operations<'_> {
+        Operations::new(&self.cluster)
+    }
+
+    /// Reads and raises the metadata version.
+    pub fn features(&self) -> Features<'_> {
+        Features::new(&self.cluster)
+    }
+
+    /// Asks nodes about their own state.
+    pub fn nodes(&self) -> Nodes<'_> {
+        Nodes::new(&self.cluster)
+    }
+
+    /// Assesses the cluster's health.
+    pub fn health(&self) -> HealthCheck<'_> {
+        HealthCheck::new(self)
+    }
+
+    /// Describes and moves replicas and leaders, in more detail than the client's API does.
+    pub fn replicas(&self) -> Replicas<'_> {
+        Replicas::new(self)
+    }
+
+    /// Deletes topics and records.
+    pub fn deletions(&self) -> Deletions<'_> {
+        Deletions::new(&self.cluster)
+    }
+
+    /// Reads and sets a share group's start offsets and finished ranges.
+    pub fn share_state(&self) -> ShareState<'_> {
+        ShareState::new(&self.cluster)
+    }
+
     /// The values that would be in force for a new topic. Creates none, and is empty if the user may
     /// not read them.
     pub async fn configs_if_created(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
@@ -601,20 +633,6 @@ impl ConfigChange {
             ..AlterableConfig::default()
         }
     }
-}
-
-fn moved(code: ErrorCode) -> bool {
-    code == ErrorCode::NotController
-}
-
-fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
-    super::error::check(code, message, || what)
-}
-
-/// The error for a response that lacks the requested item.
-fn left_out(what: String) -> Error {
-    let message = Some("the broker's response omits it");
-    Error::refused(what, ErrorCode::UnknownServerError, message)
 }
 
 fn source_name(source: i8) -> &'static str {

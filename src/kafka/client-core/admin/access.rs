@@ -1,9 +1,13 @@
 //! ACLs, users and quotas. Listings also go to the controller, which has the latest changes.
+//!
+//! Memberships travel in tagged fields of the SCRAM credential APIs.
 
-use super::{Admin, check, left_out, moved};
-use crate::Error;
+use super::controller::{self, moved};
+use super::errors::{check, left_out};
+use crate::error::is_missing;
+use crate::{Cluster, Error};
 use bytes::Bytes;
-use purlin_admin_api::tags::{CREDENTIAL_TAG, SUBJECT_ACLS_TAG};
+use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG, SUBJECT_ACLS_TAG};
 use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::alter_client_quotas::{
@@ -22,13 +26,15 @@ use purlin_base::protocol::messages::delete_acls::{
 use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
 use purlin_security::access::{
-    Acl, AclFilter, Entity, NameMatch, Quota, QuotaKind, ScramCredential, ScramMechanism,
+    Acl, AclFilter, Entity, Membership, MembershipList, NameMatch, Quota, QuotaKind,
+    ScramCredential, ScramMechanism,
 };
+use std::sync::Arc;
 
 /// Items per request: few enough for one quick Raft entry.
-pub(super) const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
+const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
 
 /// One mechanism of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +42,7 @@ pub struct UserCredential {
     pub user: String,
     pub mechanism: ScramMechanism,
     pub iterations: u32,
-    /// The stored credential. Only [`Admin::export_users`] sets it, and Kafka never returns it.
+    /// The stored credential. Only [`Users::export`] sets it, and Kafka never returns it.
     pub stored: Option<ScramCredential>,
 }
 
@@ -71,10 +77,19 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
     }
 }
 
-#[doc(hidden)]
-impl Admin {
+/// Lists and changes ACLs.
+#[derive(Debug, Clone, Copy)]
+pub struct Acls<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> Acls<'a> {
+    pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
+
     /// The ACLs that match, sorted.
-    pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
+    pub async fn list(self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         const WHAT: &str = "listing ACLs";
         let filter = wire_filter(filter);
         let mut request = DescribeAclsRequest {
@@ -88,7 +103,7 @@ impl Admin {
             ..Default::default()
         };
         request.unknown_tagged_fields.push(SUBJECT_ACLS_TAG, bytes::Bytes::new());
-        let response = self.to_controller(&request, |_| false).await?;
+        let response = controller::call(self.cluster, &request, |_| false).await?;
         check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
         let mut acls = Vec::new();
         for resource in &response.resources {
@@ -102,7 +117,7 @@ impl Admin {
         Ok(acls)
     }
 
-    pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+    pub async fn create(self, acls: &[Acl]) -> Result<(), Error> {
         let creation = |acl: &Acl| AclCreation {
             resource_type: acl.resource_type as i8,
             resource_name: Str::from(&acl.name),
@@ -119,7 +134,7 @@ impl Admin {
             let retry = |response: &CreateAclsResponse| {
                 response.results.iter().any(|row| moved(row.error_code))
             };
-            let rows = self.to_controller(&request, retry).await?.results;
+            let rows = controller::call(self.cluster, &request, retry).await?.results;
             check_len("adding ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
                 check(format!("adding {acl}"), row.error_code, row.error_message.as_deref())?;
@@ -129,14 +144,14 @@ impl Admin {
     }
 
     /// Removes exactly these ACLs. One that does not exist is no error.
-    pub async fn delete_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+    pub async fn delete(self, acls: &[Acl]) -> Result<(), Error> {
         for acls in acls.chunks(BATCH) {
             let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
             let request = DeleteAclsRequest { filters, ..Default::default() };
             let retry = |response: &DeleteAclsResponse| {
                 response.filter_results.iter().any(|row| moved(row.error_code))
             };
-            let rows = self.to_controller(&request, retry).await?.filter_results;
+            let rows = controller::call(self.cluster, &request, retry).await?.filter_results;
             check_len("removing ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
                 let what = || format!("removing {acl}");
@@ -148,24 +163,36 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+/// Lists and changes SCRAM users, and their memberships of the groups that ACLs name.
+#[derive(Debug, Clone, Copy)]
+pub struct Users<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> Users<'a> {
+    pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
 
     /// Every user's mechanisms, sorted.
-    pub async fn users(&self) -> Result<Vec<UserCredential>, Error> {
+    pub async fn list(self) -> Result<Vec<UserCredential>, Error> {
         self.describe_users(&DescribeUserScramCredentialsRequest::default()).await
     }
 
-    /// As [`Self::users`], with the stored credentials.
-    pub async fn export_users(&self) -> Result<Vec<UserCredential>, Error> {
+    /// As [`Self::list`], with the stored credentials.
+    pub async fn export(self) -> Result<Vec<UserCredential>, Error> {
         let mut request = DescribeUserScramCredentialsRequest::default();
         request.unknown_tagged_fields.push(CREDENTIAL_TAG, Bytes::new());
         self.describe_users(&request).await
     }
 
     async fn describe_users(
-        &self,
+        self,
         request: &DescribeUserScramCredentialsRequest,
     ) -> Result<Vec<UserCredential>, Error> {
-        let response = self.to_controller(request, |_| false).await?;
+        let response = controller::call(self.cluster, request, |_| false).await?;
         check("listing users".to_owned(), response.error_code, response.error_message.as_deref())?;
         let mut all = Vec::new();
         for row in &response.results {
@@ -185,7 +212,7 @@ impl Admin {
 
     /// Sets the password for every mechanism, so that no earlier one keeps working.
     pub async fn set_password(
-        &self,
+        self,
         user: &str,
         password: &str,
         iterations: u32,
@@ -205,9 +232,9 @@ impl Admin {
         self.alter_users(upsertions.collect(), Vec::new()).await
     }
 
-    /// Stores credentials from [`Self::export_users`].
-    pub async fn import_users(
-        &self,
+    /// Stores credentials from [`Self::export`].
+    pub async fn import(
+        self,
         credentials: &[(&str, ScramMechanism, ScramCredential)],
     ) -> Result<(), Error> {
         let upsertion = |(user, mechanism, stored): &(&str, ScramMechanism, ScramCredential)| {
@@ -226,11 +253,7 @@ impl Admin {
         Ok(())
     }
 
-    pub async fn delete_user(
-        &self,
-        user: &str,
-        mechanisms: &[ScramMechanism],
-    ) -> Result<(), Error> {
+    pub async fn delete(self, user: &str, mechanisms: &[ScramMechanism]) -> Result<(), Error> {
         let deletions = mechanisms.iter().map(|mechanism| ScramCredentialDeletion {
             name: user.into(),
             mechanism: *mechanism as i8,
@@ -242,7 +265,7 @@ impl Admin {
     /// Changes all mechanisms at once where it can. Kafka with KRaft refuses a request that names a
     /// user twice, so it gets one for each mechanism.
     async fn alter_users(
-        &self,
+        self,
         upsertions: Vec<ScramCredentialUpsertion>,
         deletions: Vec<ScramCredentialDeletion>,
     ) -> Result<(), Error> {
@@ -259,8 +282,8 @@ impl Admin {
         Ok(())
     }
 
-    pub(super) async fn alter_credentials(
-        &self,
+    async fn alter_credentials(
+        self,
         upsertions: Vec<ScramCredentialUpsertion>,
         deletions: Vec<ScramCredentialDeletion>,
     ) -> Result<(), Error> {
@@ -269,7 +292,7 @@ impl Admin {
         let retry = |response: &AlterUserScramCredentialsResponse| {
             response.results.iter().any(|row| moved(row.error_code))
         };
-        let rows = self.to_controller(&request, retry).await?.results;
+        let rows = controller::call(self.cluster, &request, retry).await?.results;
         if rows.is_empty() {
             return Err(left_out("changing users".to_owned()));
         }
@@ -278,11 +301,73 @@ impl Admin {
         })
     }
 
+    /// Lists the memberships. Returns `None` if the cluster cannot store any: it is Kafka, or its
+    /// metadata version is too old.
+    pub async fn memberships(self) -> Result<Option<MembershipList>, Error> {
+        const WHAT: &str = "listing memberships";
+        let request = DescribeUserScramCredentialsRequest {
+            unknown_tagged_fields: membership_tag(""),
+            ..Default::default()
+        };
+        let checked =
+            controller::call(self.cluster, &request, |_| false).await.and_then(|response| {
+                check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
+                Ok(response)
+            });
+        let response = match checked {
+            Err(error) if is_missing(&error) => return Ok(None),
+            response => response?,
+        };
+        let json = response.unknown_tagged_fields.get(MEMBERSHIP_TAG);
+        json.map(|json| serde_json::from_slice(json)).transpose().map_err(|error| {
+            Error::refused(WHAT, ErrorCode::UnknownServerError, Some(&error.to_string()))
+        })
+    }
+
+    /// Adds memberships. One that already exists is not an error.
+    pub async fn add_memberships(self, memberships: &[Membership]) -> Result<(), Error> {
+        let item = |membership: &Membership| ScramCredentialUpsertion {
+            name: Str::from(&membership.user),
+            unknown_tagged_fields: membership_tag(&membership.group),
+            ..Default::default()
+        };
+        for batch in memberships.chunks(BATCH) {
+            self.alter_credentials(batch.iter().map(item).collect(), Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes memberships. One that does not exist is not an error.
+    pub async fn remove_memberships(self, memberships: &[Membership]) -> Result<(), Error> {
+        let item = |membership: &Membership| ScramCredentialDeletion {
+            name: Str::from(&membership.user),
+            unknown_tagged_fields: membership_tag(&membership.group),
+            ..Default::default()
+        };
+        for batch in memberships.chunks(BATCH) {
+            self.alter_credentials(Vec::new(), batch.iter().map(item).collect()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Lists and changes client quotas.
+#[derive(Debug, Clone, Copy)]
+pub struct Quotas<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> Quotas<'a> {
+    pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
+
     /// Every quota, sorted by entity.
-    pub async fn quotas(&self) -> Result<Vec<Quota>, Error> {
+    pub async fn list(self) -> Result<Vec<Quota>, Error> {
         const WHAT: &str = "listing quotas";
         let response =
-            self.to_controller(&DescribeClientQuotasRequest::default(), |_| false).await?;
+            controller::call(self.cluster, &DescribeClientQuotasRequest::default(), |_| false)
+                .await?;
         check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
         let mut quotas = Vec::new();
         for entry in response.entries.iter().flatten() {
@@ -302,7 +387,7 @@ impl Admin {
     }
 
     /// Sets or removes quotas. Each entity may appear only once in `changes`.
-    pub async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
+    pub async fn alter(self, changes: &[QuotaChange]) -> Result<(), Error> {
         let part = |(kind, name): (&str, Option<&str>)| EntityData {
             entity_type: kind.into(),
             entity_name: name.map(Str::from),
@@ -325,7 +410,7 @@ impl Admin {
             let retry = |response: &AlterClientQuotasResponse| {
                 response.entries.iter().any(|row| moved(row.error_code))
             };
-            let rows = self.to_controller(&request, retry).await?.entries;
+            let rows = controller::call(self.cluster, &request, retry).await?.entries;
             check_len("changing quotas", rows.len(), changes.len())?;
             for row in rows {
                 check("changing quotas".to_owned(), row.error_code, row.error_message.as_deref())?;
@@ -333,4 +418,12 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+/// The tagged field that names `group`. An item with it has no valid mechanism, so a broker that
+/// ignores the field refuses the item.
+fn membership_tag(group: &str) -> TaggedFields {
+    let mut fields = TaggedFields::default();
+    fields.push(MEMBERSHIP_TAG, Bytes::copy_from_slice(group.as_bytes()));
+    fields
 }

@@ -216,7 +216,7 @@ impl<'a> Assessor<'a> {
         self.may_describe_cluster.then_some(())?;
         let brokers = self.admin.describe_cluster().await.ok()?.brokers;
         let live = Vec::from_iter(brokers.into_iter().filter(|broker| !broker.fenced));
-        let (node, report) = self.admin.reports(&live).await.pop_first()?;
+        let (node, report) = self.admin.nodes().reports(&live).await.pop_first()?;
         let entries =
             self.admin.describe_configs(&Resource::Broker(Some(node)), false).await.ok()?;
         let value = |name| entries.iter().find(|entry| entry.name == name)?.value.as_deref();

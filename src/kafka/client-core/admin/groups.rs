@@ -1,6 +1,7 @@
 //! Lists, describes and deletes groups, and reads and changes their committed offsets.
 
-use super::{Admin, check, left_out};
+use super::Admin;
+use super::errors::{check, left_out};
 use crate::Error;
 use crate::cluster::Purpose;
 use crate::coordinator::Coordinator;
@@ -130,12 +131,12 @@ impl Admin {
                     Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
                 )
         };
-        match self.describe_consumer_group(&coordinator).await {
+        match describe_consumer_group(&coordinator).await {
             // The group may be of another type, or the broker too old for this request.
             Err(error) if is_other_type(&error) => {}
             result => return result,
         }
-        let missing = match self.describe_classic_group(&coordinator).await {
+        let missing = match describe_classic_group(&coordinator).await {
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
             result => return result,
         };
@@ -146,42 +147,6 @@ impl Admin {
         super::streams::info(self, &coordinator)
             .await
             .map_err(|error| if is_other_type(&error) { missing } else { error })
-    }
-
-    async fn describe_consumer_group(&self, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
-        let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![coordinator.group.clone()],
-            ..ConsumerGroupDescribeRequest::default()
-        };
-        let response = coordinator
-            .call("the description", &request, 0..=i16::MAX, |response| {
-                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
-            })
-            .await?;
-        let what = format!("group '{}'", coordinator.group);
-        let Some(group) = response.groups.first() else { return Err(left_out(what)) };
-        check(what, group.error_code, group.error_message.as_deref())?;
-        Ok(consumer_group(group, coordinator.node().await?))
-    }
-
-    async fn describe_classic_group(&self, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
-        let request = DescribeGroupsRequest {
-            groups: vec![coordinator.group.clone()],
-            ..DescribeGroupsRequest::default()
-        };
-        let response = coordinator
-            .call("the description", &request, 0..=i16::MAX, |response| {
-                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
-            })
-            .await?;
-        let what = format!("group '{}'", coordinator.group);
-        let Some(group) = response.groups.first() else { return Err(left_out(what)) };
-        check(what.clone(), group.error_code, group.error_message.as_deref())?;
-        if *group.group_state == *"Dead" {
-            // Up to version 5, a group that does not exist is reported as `Dead`.
-            return Err(Error::refused(what, ErrorCode::GroupIdNotFound, None));
-        }
-        Ok(classic_group(group, coordinator.node().await?))
     }
 
     /// Returns all committed offsets of a group.
@@ -289,6 +254,42 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+async fn describe_classic_group(coordinator: &Coordinator) -> Result<GroupInfo, Error> {
+    let request = DescribeGroupsRequest {
+        groups: vec![coordinator.group.clone()],
+        ..DescribeGroupsRequest::default()
+    };
+    let response = coordinator
+        .call("the description", &request, 0..=i16::MAX, |response| {
+            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        })
+        .await?;
+    let what = format!("group '{}'", coordinator.group);
+    let Some(group) = response.groups.first() else { return Err(left_out(what)) };
+    check(what.clone(), group.error_code, group.error_message.as_deref())?;
+    if *group.group_state == *"Dead" {
+        // Up to version 5, a group that does not exist is reported as `Dead`.
+        return Err(Error::refused(what, ErrorCode::GroupIdNotFound, None));
+    }
+    Ok(classic_group(group, coordinator.node().await?))
+}
+
+async fn describe_consumer_group(coordinator: &Coordinator) -> Result<GroupInfo, Error> {
+    let request = ConsumerGroupDescribeRequest {
+        group_ids: vec![coordinator.group.clone()],
+        ..ConsumerGroupDescribeRequest::default()
+    };
+    let response = coordinator
+        .call("the description", &request, 0..=i16::MAX, |response| {
+            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        })
+        .await?;
+    let what = format!("group '{}'", coordinator.group);
+    let Some(group) = response.groups.first() else { return Err(left_out(what)) };
+    check(what, group.error_code, group.error_message.as_deref())?;
+    Ok(consumer_group(group, coordinator.node().await?))
 }
 
 fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupInfo {

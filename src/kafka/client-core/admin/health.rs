@@ -159,21 +159,30 @@ pub struct Facts {
     pub healing: HealingStatus,
 }
 
-#[doc(hidden)]
-impl Admin {
-    /// Asks every node, and assesses the cluster.
-    pub fn health(&self) -> BoxFuture<'_, Result<Health, Error>> {
-        Box::pin(self.health_unboxed())
+/// Assesses the cluster's health.
+#[derive(Debug, Clone, Copy)]
+pub struct HealthCheck<'a> {
+    admin: &'a Admin,
+}
+
+impl<'a> HealthCheck<'a> {
+    pub(super) fn new(admin: &'a Admin) -> Self {
+        Self { admin }
     }
 
-    async fn health_unboxed(&self) -> Result<Health, Error> {
-        let facts = self.health_facts().await?;
+    /// Asks every node, and assesses the cluster.
+    pub fn assess(self) -> BoxFuture<'a, Result<Health, Error>> {
+        Box::pin(self.assess_unboxed())
+    }
+
+    async fn assess_unboxed(self) -> Result<Health, Error> {
+        let facts = self.facts().await?;
         // A principal without Describe on the cluster gets no quorum and no reports, which must not
         // look like an outage.
         if facts.quorum.is_none()
             && facts.reports.is_empty()
             && let Ok(Err(error)) =
-                tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_quorum()).await
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.admin.describe_quorum()).await
             && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
         {
             return Err(error);
@@ -181,32 +190,32 @@ impl Admin {
         Ok(evaluate(&facts))
     }
 
-    pub async fn health_facts(&self) -> Result<Facts, Error> {
+    pub async fn facts(self) -> Result<Facts, Error> {
         // This comes first, because it moves the client from a read-only node to the majority.
-        let (topics, moves) = self.topics_and_moves().await?;
-        let cluster = self.describe_cluster().await?;
+        let (topics, moves) = self.admin.replicas().topics_and_moves().await?;
+        let cluster = self.admin.describe_cluster().await?;
         let requested = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
-        let reports = self.reports(&requested.cloned().collect::<Vec<_>>()).await;
+        let reports = self.admin.nodes().reports(&requested.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
         let unreachable: BTreeSet<NodeId> =
             ids.filter(|id| !reports.contains_key(id)).collect_tree();
         let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect_tree();
         let min_isr = self.min_isr(&topics, &unreachable).await;
-        let quorum = tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_quorum());
+        let quorum = tokio::time::timeout(RESPONSE_TIMEOUT, self.admin.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
         let quorum = quorum.ok().and_then(Result::ok);
         Ok(Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing })
     }
 
     /// Returns the status of node replacements, which is empty if no broker responds in time.
-    pub async fn healing(&self) -> HealingStatus {
-        let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.rebalance_status()).await;
+    pub async fn healing(self) -> HealingStatus {
+        let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.admin.rebalancer().status()).await;
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
     }
 
     /// `min.insync.replicas` of the topics where it may not be reached.
     async fn min_isr(
-        &self,
+        self,
         topics: &Snapshot,
         unreachable: &BTreeSet<NodeId>,
     ) -> BTreeMap<String, usize> {
@@ -218,7 +227,7 @@ impl Admin {
         let mut found = BTreeMap::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
-            let Ok(response) = self.cluster.call_any(&request).await else { break };
+            let Ok(response) = self.admin.cluster.call_any(&request).await else { break };
             found.extend(response.results.iter().filter_map(|result| {
                 let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;
                 Some((result.resource_name.to_string(), minimum))

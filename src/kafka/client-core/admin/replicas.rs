@@ -4,10 +4,13 @@ mod moves;
 mod rebalance;
 
 pub use moves::{Moves, Replication};
+pub use rebalance::Rebalancer;
 
-use super::{Admin, ClusterBroker, check, left_out, moved};
+use super::controller::{self, moved};
+use super::errors::{check, left_out};
+use super::{Admin, ClusterBroker, TopicPartition};
 use crate::Error;
-use crate::cluster::TopicInfo;
+use crate::cluster::{Snapshot, TopicInfo};
 use purlin_admin_api::tags::{PLANNED_TAG, TIER_USAGE_TAG};
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::protocol::Str;
@@ -23,6 +26,7 @@ use purlin_base::protocol::messages::describe_quorum::{
 use purlin_base::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
+use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
@@ -34,6 +38,9 @@ const CLIENT_PAGES_MAX: usize = 1_000;
 
 /// How long the other nodes get to confirm a removal whose response was lost.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
+
+/// How long a broker may take to list the moves.
+const LISTING_WAIT: Duration = Duration::from_secs(2);
 
 /// The name that the metadata group goes by in Kafka's protocol.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -224,14 +231,16 @@ impl Admin {
             ..ReassignableTopic::default()
         };
         let mut request = AlterPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms(),
+            timeout_ms: controller::timeout_ms(&self.cluster),
             topics: topics.into_iter().map(topic).collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };
         if let Some(tag) = tag {
             request.unknown_tagged_fields.push(tag, bytes::Bytes::new());
         }
-        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        let response =
+            controller::call(&self.cluster, &request, |response| moved(response.error_code))
+                .await?;
         let what = "moving partitions".to_owned();
         check(what, response.error_code, response.error_message.as_deref())?;
         let mut outcomes: BTreeMap<(String, i32), Result<(), Error>> = BTreeMap::new();
@@ -259,7 +268,7 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn moving(&self) -> Result<BTreeMap<(String, i32), Moving>, Error> {
         let request = ListPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms(),
+            timeout_ms: controller::timeout_ms(&self.cluster),
             topics: None,
             ..ListPartitionReassignmentsRequest::default()
         };
@@ -288,7 +297,10 @@ impl Admin {
         for (topic, partition) in of.into_iter().flatten() {
             topics.entry(topic.clone()).or_default().push(*partition);
         }
-        self.elect_leaders(of.map(|_| &topics), false, "electing preferred leaders").await.map(drop)
+        self.replicas()
+            .elect_leaders(of.map(|_| &topics), false, "electing preferred leaders")
+            .await
+            .map(drop)
     }
 
     /// Takes a node out of the cluster for good.
@@ -298,7 +310,9 @@ impl Admin {
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
         let response =
-            match self.to_controller(&request, |response| moved(response.error_code)).await {
+            match controller::call(&self.cluster, &request, |response| moved(response.error_code))
+                .await
+            {
                 // A node that is asked to remove itself may stop before it responds.
                 Err(error) if error.is_outcome_unknown() && self.sees_removal(node).await => {
                     return Ok(());
@@ -324,12 +338,49 @@ impl Admin {
     }
 }
 
-// Only Purlin's own crates call these methods, so they are no part of the client's API.
-#[doc(hidden)]
-impl Admin {
+/// Describes and moves replicas and leaders, in more detail than the client's API does.
+#[derive(Debug, Clone, Copy)]
+pub struct Replicas<'a> {
+    admin: &'a Admin,
+}
+
+impl<'a> Replicas<'a> {
+    pub(super) fn new(admin: &'a Admin) -> Self {
+        Self { admin }
+    }
+
+    /// All topics, and the moves that explain replicas which are out of sync. If the broker does not
+    /// list its moves, every such replica counts as missing.
+    pub async fn topics_and_moves(self) -> Result<(Snapshot, Moves), Error> {
+        let mut topics = self.admin.all_topics().await?;
+        let mut moves = Moves::default();
+        if !topics.topics.values().all(|topic| is_in_sync(topic))
+            && let Some(earlier) = self.moving_in_time().await
+        {
+            // A move may end or begin around a listing of topics, so moves are read on both sides of one.
+            topics = self.admin.all_topics().await.unwrap_or(topics);
+            moves.add(earlier);
+            moves.add(self.moving_in_time().await.unwrap_or_default());
+        }
+        Ok((topics, moves))
+    }
+
+    /// The moves that explain one topic's replicas which are out of sync.
+    pub async fn moves_for(self, topic: &TopicInfo) -> Moves {
+        let mut moves = Moves::default();
+        if !is_in_sync(topic) {
+            moves.add(self.moving_in_time().await.unwrap_or_default());
+        }
+        moves
+    }
+
+    async fn moving_in_time(self) -> Option<BTreeMap<(String, i32), Moving>> {
+        tokio::time::timeout(LISTING_WAIT, Box::pin(self.admin.moving())).await.ok()?.ok()
+    }
+
     /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
     pub async fn topic_usage(
-        &self,
+        self,
         node: NodeId,
         topic: &TopicInfo,
     ) -> Result<Vec<(i32, i64, Option<TierUsage>)>, Error> {
@@ -338,7 +389,7 @@ impl Admin {
         let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
         let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
         request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
-        let response = self.cluster.broker(node).await?.call(&request).await?;
+        let response = self.admin.cluster.broker(node).await?.call(&request).await?;
         check(format!("the data directories of broker {node}"), response.error_code, None)?;
         let topics = response.results.iter().flat_map(|directory| &directory.topics);
         let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
@@ -352,10 +403,50 @@ impl Admin {
         Ok(usage.collect())
     }
 
-    /// As [`Self::reassign`], for replicas that Purlin chose. Pins stay as they are.
-    pub async fn reassign_planned(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
-        self.send_moves(moves, Some(PLANNED_TAG)).await
+    /// As [`Admin::reassign`], for replicas that Purlin chose. Pins stay as they are.
+    pub async fn reassign_planned(self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
+        self.admin.send_moves(moves, Some(PLANNED_TAG)).await
     }
+
+    /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
+    /// Without `of` it covers all partitions, and omits those that needed no election. `what` names
+    /// the request in an error.
+    pub async fn elect_leaders(
+        self,
+        of: Option<&BTreeMap<String, Vec<i32>>>,
+        unclean: bool,
+        what: &str,
+    ) -> Result<BTreeMap<TopicPartition, Result<(), Error>>, Error> {
+        let topic = |(topic, partitions): (&String, &Vec<i32>)| TopicPartitions {
+            topic: Str::from(topic.as_str()),
+            partitions: partitions.iter().copied().map(PartitionIndex).collect(),
+            ..TopicPartitions::default()
+        };
+        let request = ElectLeadersRequest {
+            election_type: i8::from(unclean),
+            topic_partitions: of.map(|topics| topics.iter().map(topic).collect()),
+            timeout_ms: controller::timeout_ms(&self.admin.cluster),
+            ..ElectLeadersRequest::default()
+        };
+        let response =
+            controller::call(&self.admin.cluster, &request, |response| moved(response.error_code))
+                .await?;
+        check(what.to_owned(), response.error_code, None)?;
+        let mut outcomes = BTreeMap::new();
+        for topic in &response.replica_election_results {
+            for one in &topic.partition_result {
+                let what = format!("electing a leader of {}-{}", topic.topic, one.partition_id);
+                let outcome = check(what, one.error_code, one.error_message.as_deref());
+                outcomes.insert((topic.topic.to_string(), one.partition_id.0), outcome);
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Whether all replicas are in sync, in which case moves do not affect the topic's health.
+fn is_in_sync(topic: &TopicInfo) -> bool {
+    topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
 }
 
 fn member(state: &ReplicaState) -> QuorumMember {

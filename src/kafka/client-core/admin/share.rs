@@ -1,9 +1,10 @@
 //! Administration of share groups (KIP-932): members, start offsets and lag.
 
+use super::errors::{check, left_out};
 use super::groups::host;
-use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
-use crate::Error;
+use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition};
 use crate::coordinator::Coordinator;
+use crate::{Cluster, Error};
 use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
@@ -23,6 +24,7 @@ use purlin_base::protocol::messages::share_group_describe::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
@@ -93,7 +95,7 @@ impl Admin {
             start: (one.start_offset.0 >= 0).then_some(one.start_offset),
             lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
         };
-        let rows = self.share_partitions(group, false).await?;
+        let rows = self.share_state().partitions(group, false).await?;
         Ok(rows
             .into_iter()
             .map(|(topic_partition, one)| (topic_partition, offset(one)))
@@ -117,37 +119,7 @@ impl Admin {
             let one = AlterSharePartition { partition_index, start_offset, ..Default::default() };
             topics.entry(topic).or_default().push(one);
         }
-        self.alter_share_offsets(group, topics).await
-    }
-
-    async fn alter_share_offsets(
-        &self,
-        group: &str,
-        topics: BTreeMap<&str, Vec<AlterSharePartition>>,
-    ) -> Result<(), Error> {
-        let coordinator = Coordinator::new(self.cluster.clone(), group);
-        let topic = |(name, partitions): (&str, _)| AlterShareTopic {
-            topic_name: Str::from(name),
-            partitions,
-            ..Default::default()
-        };
-        let request = AlterShareGroupOffsetsRequest {
-            group_id: coordinator.group.clone(),
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        };
-        let response = coordinator.call("seeking", &request, 0..=i16::MAX, seek_code).await?;
-        let message = response.error_message.as_deref();
-        check(format!("seeking share group '{group}'"), response.error_code, message)?;
-        for topic in &response.responses {
-            for one in &topic.partitions {
-                let name = &topic.topic_name;
-                let index = one.partition_index;
-                let what = format!("seeking share group '{group}' in {name}-{index}");
-                check(what, one.error_code, one.error_message.as_deref())?;
-            }
-        }
-        Ok(())
+        self.share_state().alter_share_offsets(group, topics).await
     }
 
     /// Deletes the state of a share group without members in some topics.
@@ -174,12 +146,20 @@ impl Admin {
     }
 }
 
-// Only Purlin's own crates call these methods, so they are no part of the client's API.
-#[doc(hidden)]
-impl Admin {
+/// Reads and sets a share group's start offsets and finished ranges.
+#[derive(Debug, Clone, Copy)]
+pub struct ShareState<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> ShareState<'a> {
+    pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
+
     /// A share group's state as the broker describes it, with all finished ranges in `finished`.
-    pub async fn share_partitions(
-        &self,
+    pub async fn partitions(
+        self,
         group: &str,
         include_finished: bool,
     ) -> Result<BTreeMap<TopicPartition, DescribedSharePartition>, Error> {
@@ -219,8 +199,8 @@ impl Admin {
     }
 
     /// Sets the start offset in one partition, and the first and last offsets of finished ranges.
-    pub async fn set_share_progress(
-        &self,
+    pub async fn set_progress(
+        self,
         group: &str,
         (topic, partition): (&str, i32),
         start_offset: Offset,
@@ -243,6 +223,36 @@ impl Admin {
                 one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
             }
             self.alter_share_offsets(group, BTreeMap::of([(topic, vec![one])])).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_share_offsets(
+        self,
+        group: &str,
+        topics: BTreeMap<&str, Vec<AlterSharePartition>>,
+    ) -> Result<(), Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let topic = |(name, partitions): (&str, _)| AlterShareTopic {
+            topic_name: Str::from(name),
+            partitions,
+            ..Default::default()
+        };
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: coordinator.group.clone(),
+            topics: topics.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let response = coordinator.call("seeking", &request, 0..=i16::MAX, seek_code).await?;
+        let message = response.error_message.as_deref();
+        check(format!("seeking share group '{group}'"), response.error_code, message)?;
+        for topic in &response.responses {
+            for one in &topic.partitions {
+                let name = &topic.topic_name;
+                let index = one.partition_index;
+                let what = format!("seeking share group '{group}' in {name}-{index}");
+                check(what, one.error_code, one.error_message.as_deref())?;
+            }
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Describes streams groups (KIP-1071).
 
+use super::Admin;
+use super::errors::{check, left_out};
 use super::groups::{GroupInfo, GroupMember, host};
-use super::{Admin, check, left_out};
 use crate::Error;
 use crate::coordinator::Coordinator;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};

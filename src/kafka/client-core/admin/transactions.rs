@@ -1,6 +1,7 @@
 //! Lists, describes and aborts transactions (KIP-664).
 
-use super::{Admin, check, left_out};
+use super::Admin;
+use super::errors::{check, left_out};
 use crate::Error;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};

@@ -1,7 +1,7 @@
 //! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
 
-use super::{Admin, check};
-use crate::{Error, requests};
+use super::errors::check;
+use crate::{Cluster, Error, requests};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
 use purlin_admin_api::tags::VERIFY_TAG;
 use purlin_base::env::rng;
@@ -11,6 +11,7 @@ use purlin_base::protocol::messages::describe_cluster::{
 };
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,10 +20,19 @@ const LEADER_WAIT_MS: u64 = 15_000;
 
 const SUBJECT: &str = "verifying replicas";
 
-#[doc(hidden)]
-impl Admin {
+/// Compares the replicas of partitions, and acknowledges losses.
+#[derive(Debug, Clone, Copy)]
+pub struct Audits<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> Audits<'a> {
+    pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
+
     /// The partitions of one topic, or of all. Empty for an unknown topic.
-    pub async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
+    pub async fn targets(self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
         match reply_of(SUBJECT, &self.cluster.call_any(&request).await?)? {
             Reply::Partitions(targets) => Ok(targets),
@@ -32,7 +42,7 @@ impl Admin {
 
     /// Audits a partition, and follows its leadership. `progress` gets the bytes read so far.
     pub async fn verify(
-        &self,
+        self,
         target: &Target,
         bytes_per_second: Option<u64>,
         tier: TierCheck,
@@ -44,25 +54,25 @@ impl Admin {
             request_for(&Request::Verify { topic, partition, token, bytes_per_second, tier });
         let incomplete = |why: String| Ok(Outcome::bare(Status::Incomplete, Some(why)));
         let mut backoff = self.cluster.backoff();
-        let mut heard = Instant::now();
+        let mut last_progress = Instant::now();
         loop {
             let Some(node) = leader else { return incomplete("it has no leader".to_owned()) };
             let why = match self.query_node(SUBJECT, node, &request).await {
                 Ok(Reply::Done(outcome)) => return Ok(outcome),
                 Ok(Reply::Running { bytes }) => {
                     progress(bytes);
-                    heard = Instant::now();
+                    last_progress = Instant::now();
                     continue;
                 }
                 Ok(_) => format!("node {node} no longer leads it"),
                 Err(error) if error.is_retriable() => error.to_string(),
                 Err(error) => return Err(error),
             };
-            if heard.elapsed() >= Duration::from_millis(LEADER_WAIT_MS) {
+            if last_progress.elapsed() >= Duration::from_millis(LEADER_WAIT_MS) {
                 return incomplete(why);
             }
             backoff.wait().await;
-            let current = self.verify_targets(Some(&target.topic)).await?;
+            let current = self.targets(Some(&target.topic)).await?;
             let Some(current) = current.iter().find(|one| one.partition == partition) else {
                 return incomplete("the topic was deleted".to_owned());
             };
@@ -74,7 +84,7 @@ impl Admin {
 
     /// Clears one node's findings of loss in these partitions, or in all. Returns those that had any.
     pub async fn acknowledge_loss(
-        &self,
+        self,
         node: NodeId,
         partitions: Option<BTreeMap<String, Vec<i32>>>,
     ) -> Result<Vec<(String, i32)>, Error> {
@@ -87,7 +97,7 @@ impl Admin {
     }
 
     async fn query_node(
-        &self,
+        self,
         subject: &str,
         node: NodeId,
         request: &DescribeClusterRequest,

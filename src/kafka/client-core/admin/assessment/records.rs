@@ -132,7 +132,7 @@ impl Assessor<'_> {
         let mut all = Vec::new();
         for node in BTreeSet::of(info.partitions.iter().filter_map(|one| one.leader)) {
             let leads = |index| info.partition(index).is_some_and(|one| one.leader == Some(node));
-            let replicas = self.admin.topic_usage(node, &info).await.ok()?;
+            let replicas = self.admin.replicas().topic_usage(node, &info).await.ok()?;
             all.extend(replicas.into_iter().filter(|(index, ..)| leads(*index)));
         }
         Some(all)

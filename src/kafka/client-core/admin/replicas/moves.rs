@@ -1,16 +1,10 @@
 //! Distinguishes a replica that a move is adding from one that has fallen behind. Metadata shows
 //! both as out of sync.
 
-use super::super::Admin;
 use super::Moving;
-use crate::Error;
-use crate::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use crate::cluster::{PartitionInfo, TopicInfo};
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// How long a broker may take to list the moves.
-const LISTING_WAIT: Duration = Duration::from_secs(2);
 
 /// The moves in progress, by topic and partition.
 #[derive(Debug, Default)]
@@ -28,7 +22,7 @@ pub struct Replication {
 }
 
 impl Moves {
-    /// Adds moves as [`Admin::moving`] lists them. Each replaces an earlier one of its partition.
+    /// Adds moves as `Admin::moving` lists them. Each replaces an earlier one of its partition.
     pub fn add(&mut self, moving: BTreeMap<(String, i32), Moving>) {
         for ((topic, partition), way) in moving {
             self.0.entry(topic).or_default().insert(partition, way);
@@ -60,43 +54,6 @@ impl Replication {
             is_under_replicated: partition.isr.len() < target
                 || original().any(|id| !partition.isr.contains(id)),
         }
-    }
-}
-
-/// Whether all replicas are in sync, in which case moves do not affect the topic's health.
-fn is_in_sync(topic: &TopicInfo) -> bool {
-    topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
-}
-
-#[doc(hidden)]
-impl Admin {
-    /// All topics, and the moves that explain replicas which are out of sync. If the broker does not
-    /// list its moves, every such replica counts as missing.
-    pub async fn topics_and_moves(&self) -> Result<(Snapshot, Moves), Error> {
-        let mut topics = self.all_topics().await?;
-        let mut moves = Moves::default();
-        if !topics.topics.values().all(|topic| is_in_sync(topic))
-            && let Some(earlier) = self.moving_in_time().await
-        {
-            // A move may end or begin around a listing of topics, so moves are read on both sides of one.
-            topics = self.all_topics().await.unwrap_or(topics);
-            moves.add(earlier);
-            moves.add(self.moving_in_time().await.unwrap_or_default());
-        }
-        Ok((topics, moves))
-    }
-
-    /// The moves that explain one topic's replicas which are out of sync.
-    pub async fn moves_for(&self, topic: &TopicInfo) -> Moves {
-        let mut moves = Moves::default();
-        if !is_in_sync(topic) {
-            moves.add(self.moving_in_time().await.unwrap_or_default());
-        }
-        moves
-    }
-
-    async fn moving_in_time(&self) -> Option<BTreeMap<(String, i32), Moving>> {
-        tokio::time::timeout(LISTING_WAIT, Box::pin(self.moving())).await.ok()?.ok()
     }
 }
 

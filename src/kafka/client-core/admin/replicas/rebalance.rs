@@ -1,26 +1,37 @@
 //! Rebalancing and pins: Purlin's own requests, in tagged fields of the reassignment APIs.
 
-use super::super::{Admin, check, moved};
-use crate::Error;
+use crate::admin::controller::{self, moved};
+use crate::admin::errors::check;
 use crate::requests::json;
+use crate::{Cluster, Error};
 use purlin_admin_api::rebalance::{Order, Preview, Query, Reply, Status};
 use purlin_admin_api::tags::REBALANCE_TAG;
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::{ErrorCode, TaggedFields};
+use std::sync::Arc;
 
 const SUBJECT: &str = "the request";
 
-#[doc(hidden)]
-impl Admin {
-    pub async fn rebalance_status(&self) -> Result<Status, Error> {
+/// Reads the state of the controller's rebalancer, and gives it orders.
+#[derive(Debug, Clone, Copy)]
+pub struct Rebalancer<'a> {
+    cluster: &'a Arc<Cluster>,
+}
+
+impl<'a> Rebalancer<'a> {
+    pub(crate) fn new(cluster: &'a Arc<Cluster>) -> Self {
+        Self { cluster }
+    }
+
+    pub async fn status(self) -> Result<Status, Error> {
         match self.query(&Query::Status).await? {
             Reply::Status(status) => Ok(status),
             other => Err(refused(other)),
         }
     }
 
-    pub async fn rebalance_preview(&self) -> Result<Preview, Error> {
+    pub async fn preview(self) -> Result<Preview, Error> {
         match self.query(&Query::Plan).await? {
             Reply::Plan(preview) => Ok(preview),
             other => Err(refused(other)),
@@ -28,7 +39,7 @@ impl Admin {
     }
 
     /// The partitions of a topic that a rebalance leaves alone.
-    pub async fn pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
+    pub async fn pins(self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::Pins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
             other => Err(refused(other)),
@@ -37,7 +48,7 @@ impl Admin {
 
     /// The pinned partitions among [`Self::pins`] whose replicas the controller may still move, to
     /// rebuild lost ones or to relieve a node.
-    pub async fn soft_pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
+    pub async fn soft_pins(self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::SoftPins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
             other => Err(refused(other)),
@@ -45,11 +56,12 @@ impl Admin {
     }
 
     /// Sends an order to the rebalancer, and returns the status after it took effect.
-    pub async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
-        let timeout_ms = self.timeout_ms();
+    pub async fn submit(self, order: &Order) -> Result<Status, Error> {
+        let timeout_ms = controller::timeout_ms(self.cluster);
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));
-        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        let response =
+            controller::call(self.cluster, &request, |response| moved(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
         match reply(&response.unknown_tagged_fields)? {
             Reply::Status(status) => Ok(status),
@@ -57,14 +69,15 @@ impl Admin {
         }
     }
 
-    async fn query(&self, query: &Query) -> Result<Reply, Error> {
+    async fn query(self, query: &Query) -> Result<Reply, Error> {
         let mut request = ListPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms(),
+            timeout_ms: controller::timeout_ms(self.cluster),
             topics: Some(Vec::new()),
             ..Default::default()
         };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(query));
-        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        let response =
+            controller::call(self.cluster, &request, |response| moved(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
         reply(&response.unknown_tagged_fields)
     }
