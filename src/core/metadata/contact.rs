@@ -51,7 +51,7 @@ impl Contact {
     }
 
     /// Records the response to a heartbeat that was sent at `requested_ms`, on the monotonic clock.
-    pub(super) fn heard(&self, requested_ms: i64, fenced: bool) {
+    pub(super) fn note_heartbeat(&self, requested_ms: i64, fenced: bool) {
         self.ever.fetch_or(!fenced, Ordering::AcqRel);
         if fenced {
             self.requested_ms.store(NEVER, Ordering::Release);
@@ -95,20 +95,20 @@ mod tests {
     fn contact_is_lost_with_time_and_by_fencing_and_comes_back() {
         let contact = Contact::new(1_000);
         assert!(contact.is_lost(0), "nothing was heard yet");
-        contact.heard(5_000, false);
+        contact.note_heartbeat(5_000, false);
         assert!(!contact.may_be_over(5_900));
         assert!(contact.may_be_over(5_901));
         assert!(!contact.is_lost(7_000));
         assert!(contact.is_lost(7_001));
-        contact.heard(6_500, false);
+        contact.note_heartbeat(6_500, false);
         assert!(!contact.is_lost(8_000));
-        contact.heard(6_000, false);
+        contact.note_heartbeat(6_000, false);
         assert!(!contact.is_lost(8_500), "an answer that comes late takes nothing back");
-        contact.heard(8_500, true);
+        contact.note_heartbeat(8_500, true);
         assert!(contact.is_lost(8_500), "fenced");
-        contact.heard(9_000, false);
+        contact.note_heartbeat(9_000, false);
         assert!(!contact.is_lost(9_000));
-        contact.heard(contact.own_session_start(10_000), false);
+        contact.note_heartbeat(contact.own_session_start(10_000), false);
         assert!(contact.may_be_over(10_000 + 1_000 - own_session_reduction_ms(1_000) as i64));
     }
 }

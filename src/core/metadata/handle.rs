@@ -3,22 +3,20 @@
 //! Its methods work on any node: they forward to the controller where that is needed. A proposal
 //! returns only once its entry is applied here, so the caller finds its change in the next image.
 
+mod channel;
 mod handover;
 mod migration;
 mod rebalance;
 mod serve;
 mod start;
 
-pub use migration::query_version;
+pub use handover::HandoverClient;
+pub use migration::{Migration, query_version};
+pub use rebalance::RebalanceClient;
 pub use start::{start, start_node};
 
-use super::Error;
 use super::contact::Contact;
 use super::controller::proposer::{self, Proposer};
-use super::controller::{
-    self, Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse,
-    ControllerClient, Heartbeat, Quorum,
-};
 use super::image::Image;
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
@@ -27,7 +25,12 @@ use super::state::links::Links;
 use super::state::recovery::LogReports;
 use super::state::{Command, Refusal, RegisterBroker, Response, bucket, mirror};
 use super::suspicion::SuspectedNodes;
+use super::{Error, controller};
+use crate::controller::{
+    Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse, Heartbeat, Quorum,
+};
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
+use channel::{ControllerChannel, unexpected_response};
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_security::access::{Change, DecoyKey};
@@ -35,7 +38,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// How long a node that has diverged tries to tell the controller, before it gives up its start.
@@ -47,13 +50,11 @@ pub struct Handle(Arc<Inner>);
 
 struct Inner {
     proposer: Arc<Proposer>,
-    controller_client: ControllerClient,
+    channel: ControllerChannel,
     raft_service: raft::Service,
     voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
     contacts: Arc<raft::Contacts>,
-    /// Limits the calls to the controller that are in flight.
-    calls: Semaphore,
     contact: Contact,
     suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
@@ -139,27 +140,7 @@ impl Handle {
         within: Duration,
     ) -> Result<Response, Error> {
         proposer::check_size(&command)?;
-        self.commit(ControlCall::Propose(command), within).await
-    }
-
-    pub(crate) fn control_service(&self) -> &controller::Service {
-        &self.0.control_service
-    }
-
-    /// Makes a call that proposes an entry, and waits until the entry is applied here.
-    pub(crate) async fn commit(
-        &self,
-        call: ControlCall,
-        within: Duration,
-    ) -> Result<Response, Error> {
-        let deadline = Instant::now() + within;
-        match self.send_request(call, within).await? {
-            ControlResponse::Proposed { response, applied_count } => {
-                self.wait_applied(applied_count, deadline).await?;
-                Ok(response)
-            }
-            other => Err(out_of_kind(&other)),
-        }
+        self.0.channel.commit(ControlCall::Propose(command), within).await
     }
 
     /// As [`Self::propose`], for validated configs of groups and client metrics. A repeated call
@@ -171,42 +152,24 @@ impl Handle {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         let deadline = Instant::now() + within;
         proposer::check_size(&updates)?;
-        match self.send_request(ControlCall::SetNamedConfigs(updates), within).await? {
+        match self.0.channel.send_request(ControlCall::SetNamedConfigs(updates), within).await? {
             ControlResponse::Proposed {
                 response: Response::AlterConfigs(results),
                 applied_count,
             } => {
-                self.wait_applied(applied_count, deadline).await?;
+                self.0.channel.wait_applied(applied_count, deadline).await?;
                 Ok(results)
             }
-            other => Err(out_of_kind(&other)),
+            other => Err(unexpected_response(&other)),
         }
-    }
-
-    pub(crate) async fn send_request(
-        &self,
-        call: ControlCall,
-        within: Duration,
-    ) -> Result<ControlResponse, Error> {
-        if let Some(reason) = self.0.voter.divergence() {
-            return Err(Error::Failed(reason));
-        }
-        // Heartbeats need no permit: they come one at a time, and a backlog must not get the node
-        // fenced.
-        let counts = !matches!(call, ControlCall::Heartbeat(_));
-        let permit = counts.then(|| self.0.calls.try_acquire()).transpose();
-        let _permit = permit.map_err(|_| Error::Overloaded)?;
-        self.0.controller_client.send_request(call, within).await
     }
 
     /// If this node holds a history that the cluster has lost, has the controller record that.
     /// Returns whether it did.
     pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
         Box::pin(async move {
-            let call = ControlCall::Diverged(self.0.proposer.node_id);
             let within = Duration::from_millis(DIVERGENCE_REPORT_MS_MAX);
-            self.0.voter.divergence().is_some()
-                && self.0.controller_client.send_request(call, within).await.is_ok()
+            self.0.voter.divergence().is_some() && self.0.channel.send_divergence(within).await
         })
     }
 
@@ -228,18 +191,7 @@ impl Handle {
     /// Waits until another node's replicas reflect `applied_count` entries. Returns false if that
     /// node does not confirm it in time.
     pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {
-        let Ok(_permit) = self.0.calls.try_acquire() else { return false };
-        self.0.controller_client.query_taken_up(node, applied_count, within).await
-    }
-
-    /// Waits until so many entries are applied here.
-    async fn wait_applied(&self, applied_count: u64, deadline: Instant) -> Result<(), Error> {
-        let began = Instant::now();
-        let applied = self.0.proposer.publisher.wait_applied(applied_count);
-        tokio::time::timeout_at(deadline, applied).await.map_err(|_| {
-            let waited_ms = began.elapsed().as_millis();
-            Error::Timeout(u64::try_from(waited_ms).unwrap_or(u64::MAX))
-        })
+        self.0.channel.query_taken_up(node, applied_count, within).await
     }
 
     /// The status of the group, as this node's member sees it.
@@ -292,11 +244,13 @@ impl Handle {
     /// See [`Error`]; nothing is changed by it.
     pub async fn quorum(&self) -> Result<Quorum, Error> {
         match self
+            .0
+            .channel
             .send_request(ControlCall::Quorum, Duration::from_millis(CONTROL_CALL_MS_MAX))
             .await?
         {
             ControlResponse::Quorum(quorum) => Ok(quorum),
-            other => Err(out_of_kind(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -317,9 +271,9 @@ impl Handle {
     pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        let response = self.send_request(ControlCall::Digest, within).await.ok()?;
+        let response = self.0.channel.send_request(ControlCall::Digest, within).await.ok()?;
         let ControlResponse::Digest { applied_count, digest } = response else { return None };
-        self.wait_applied(applied_count, Instant::now() + within).await.ok()?;
+        self.0.channel.wait_applied(applied_count, Instant::now() + within).await.ok()?;
         let image =
             [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
         Some(image.digest().await.ok()? == digest)
@@ -335,7 +289,7 @@ impl Handle {
         let proposer = &self.0.proposer;
         let is_local_call = proposer.controller() == Some(proposer.node_id);
         let leaving = heartbeat.wants_shutdown;
-        match self.send_request(ControlCall::Heartbeat(heartbeat), within).await? {
+        match self.0.channel.send_request(ControlCall::Heartbeat(heartbeat), within).await? {
             ControlResponse::Heartbeat(response) => {
                 let fenced =
                     !matches!(response, BrokerHeartbeatResponse::Known { fenced: false, .. });
@@ -355,10 +309,10 @@ impl Handle {
                     true => self.0.contact.own_session_start(requested_ms),
                     false => requested_ms,
                 };
-                self.0.contact.heard(start_ms, fenced || stale);
+                self.0.contact.note_heartbeat(start_ms, fenced || stale);
                 Ok(response)
             }
-            other => Err(out_of_kind(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -409,18 +363,18 @@ impl Handle {
     ) -> Result<Result<BrokerEpoch, Refusal>, Error> {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
         let deadline = Instant::now() + within;
-        match self.send_request(ControlCall::Register(registration), within).await? {
+        match self.0.channel.send_request(ControlCall::Register(registration), within).await? {
             ControlResponse::Registered { outcome: Err(refusal), applied_count } => {
                 // A removed node may get no more entries, and must still hear the refusal.
                 let notice = Duration::from_millis(crate::limits::quorum::REMOVAL_NOTICE_MS_MAX);
-                let _ = self.wait_applied(applied_count, Instant::now() + notice).await;
+                let _ = self.0.channel.wait_applied(applied_count, Instant::now() + notice).await;
                 Ok(Err(refusal))
             }
             ControlResponse::Registered { outcome, applied_count } => {
-                self.wait_applied(applied_count, deadline).await?;
+                self.0.channel.wait_applied(applied_count, deadline).await?;
                 Ok(outcome)
             }
-            other => Err(out_of_kind(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -431,9 +385,9 @@ impl Handle {
     /// See [`Error`]; the inner result is the refusal, which names a remedy.
     pub async fn admit(&self, admission: Admission) -> Result<Result<Admitted, Refusal>, Error> {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
-        match self.send_request(ControlCall::Admit(admission), within).await? {
+        match self.0.channel.send_request(ControlCall::Admit(admission), within).await? {
             ControlResponse::Admitted(outcome) => Ok(outcome),
-            other => Err(out_of_kind(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -510,7 +464,7 @@ impl Handle {
         }
         proposer::check_size(&changes)?;
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        self.commit(ControlCall::AlterAccess(changes), within).await.map(drop)
+        self.0.channel.commit(ControlCall::AlterAccess(changes), within).await.map(drop)
     }
 
     /// Whether a restart may have undone a change of ACLs or users: the log holds one that this
@@ -522,13 +476,13 @@ impl Handle {
     /// Commits a change of a mirror, and waits until it is applied here.
     pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        self.commit(ControlCall::Mirror(change), within).await.map(drop)
+        self.0.channel.commit(ControlCall::Mirror(change), within).await.map(drop)
     }
 
     /// Commits a change of the bucket's state, and waits until it is applied here.
     pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        self.commit(ControlCall::Bucket(change), within).await.map(drop)
+        self.0.channel.commit(ControlCall::Bucket(change), within).await.map(drop)
     }
 
     /// Commits the commands, and waits until they are applied here. The image then shows which
@@ -540,7 +494,7 @@ impl Handle {
     ) -> Result<(), Error> {
         for command in commands {
             let within = deadline.saturating_duration_since(Instant::now());
-            self.commit(ControlCall::AdvanceBounds(command), within).await?;
+            self.0.channel.commit(ControlCall::AdvanceBounds(command), within).await?;
         }
         Ok(())
     }
@@ -568,10 +522,6 @@ impl Handle {
     /// Sends this node's reports on leaderless partitions to the controller.
     pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        self.send_request(ControlCall::ReportLogs(reports), within).await.map(drop)
+        self.0.channel.send_request(ControlCall::ReportLogs(reports), within).await.map(drop)
     }
-}
-
-fn out_of_kind(response: &ControlResponse) -> Error {
-    Error::Unknown(format!("unexpected response from the controller: {response:?}"))
 }

@@ -3,10 +3,10 @@
 //! A request takes one image and reads everything from it, so it sees a consistent state without a
 //! lock.
 
-use super::state::configs::{
+use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
+use crate::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
-use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
 use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::pauses::{PartitionPauses, Pauses};

@@ -44,20 +44,20 @@ pub mod stop_check;
 mod suspicion;
 mod wire;
 
-pub use controller::LocalNode;
 pub use controller::{
-    Admission, Admitted, BrokerHeartbeatResponse, Heartbeat, Quorum, QuorumReplica, admission_call,
-    admission_response,
+    Admission, Admitted, BrokerHeartbeatResponse, Heartbeat, LocalNode, Quorum, QuorumReplica,
+    admission_call, admission_response,
 };
 pub use error::Error;
-pub use handle::{Handle, Status, query_version, start, start_node};
+pub use handle::{
+    Handle, HandoverClient, Migration, RebalanceClient, Status, query_version, start, start_node,
+};
 pub use image::Image;
 pub use options::{ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs};
 pub use peers::{NoPeers, Peers, RaftCall, ResponseFuture};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file, without_login};
 pub use raft::repair::repair_log;
-pub use raft::survivor::Compared;
-pub use raft::survivor::Survivor;
+pub use raft::survivor::{Compared, Survivor};
 pub use state::links::Links;
 pub use state::{Command, Delta, Response};

@@ -3,9 +3,10 @@
 //! Beside the state runs a ghost that knows which replicas hold everything committed. Leaders
 //! commit at random, wherever they may; then only the ISR is sure to have it all.
 
-use super::state::configs::{self, ConfigResource, SharedConfig};
 use super::state::tests::{Script, admission, create_topics, registration};
 use super::state::*;
+use crate::state::configs;
+use crate::state::configs::{ConfigResource, SharedConfig};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};

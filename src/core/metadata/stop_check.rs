@@ -5,7 +5,7 @@
 //! the controller hears from after the question was asked.
 
 use super::state::State;
-use super::state::stop_cost::{Question, Roster, Stop, StopCheckResponse};
+use super::state::stop_cost::{Roster, Stop, StopCheckRequest, StopCheckResponse};
 use super::{Handle, Quorum};
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
@@ -55,11 +55,11 @@ impl Description {
     /// The members that were heard since `first`, if the same controller has heard a majority.
     fn responded_since(&self, first: &Self) -> Option<Vec<NodeId>> {
         let began_ms = *first.heard_at_ms.get(&first.leader)?;
-        let heard = self.heard_at_ms.iter().filter(|(_, at_ms)| **at_ms >= began_ms);
-        let heard: Vec<NodeId> = heard.map(|(id, _)| *id).collect();
-        let votes = self.voters.iter().filter(|id| heard.contains(id)).count();
+        let responders = self.heard_at_ms.iter().filter(|(_, at_ms)| **at_ms >= began_ms);
+        let responders: Vec<NodeId> = responders.map(|(id, _)| *id).collect();
+        let votes = self.voters.iter().filter(|id| responders.contains(id)).count();
         let is_same = self.leader == first.leader && self.term == first.term;
-        (is_same && 2 * votes > self.voters.len()).then_some(heard)
+        (is_same && 2 * votes > self.voters.len()).then_some(responders)
     }
 }
 
@@ -85,7 +85,8 @@ impl RollCall {
             loop {
                 let quorum = describe().await?;
                 let responded = quorum.responded_since(&first);
-                let is_whole = |heard: &Vec<NodeId>| expected.iter().all(|id| heard.contains(id));
+                let is_whole =
+                    |responders: &Vec<NodeId>| expected.iter().all(|id| responders.contains(id));
                 if responded.as_ref().is_some_and(is_whole) || Instant::now() >= deadline {
                     return Some(Self { quorum, responded: responded? });
                 }
@@ -102,7 +103,7 @@ fn active_nodes(state: &State) -> Vec<NodeId> {
 
 impl Handle {
     /// What stopping some nodes would cost. It takes about one Raft heartbeat, and four seconds at most.
-    pub fn stop_check(&self, question: Question) -> BoxFuture<'_, StopCheckResponse> {
+    pub fn stop_check(&self, request: StopCheckRequest) -> BoxFuture<'_, StopCheckResponse> {
         Box::pin(async move {
             let expected = active_nodes(self.image().state());
             let describe = || {
@@ -121,11 +122,11 @@ impl Handle {
             let evaluate = move || {
                 let state = image.state();
                 let racks = state.brokers().map(|broker| (broker.id, broker.rack.as_deref()));
-                let nodes = match question.nodes(&racks.collect_tree()) {
+                let nodes = match request.nodes(&racks.collect_tree()) {
                     Ok(nodes) => nodes,
                     Err(cause) => return StopCheckResponse::Invalid(cause),
                 };
-                let roster = question.roster(Roster::of(state), &call.responded);
+                let roster = request.roster(Roster::of(state), &call.responded);
                 let cost = Stop::new(&nodes, roster).cost_in(state, &call.quorum.voters);
                 StopCheckResponse::Known { nodes, cost }
             };

@@ -86,7 +86,7 @@ impl ControllerClient {
             match miss {
                 Miss::Unreached(error) => last = Some(error),
                 Miss::Again(error, elsewhere) => {
-                    named = elsewhere.filter(|target| self.is_news(target));
+                    named = elsewhere.filter(|target| self.differs_from_known(target));
                     last = Some(error);
                 }
                 Miss::Unclear(error) if repeatable => last = Some(error),
@@ -98,7 +98,7 @@ impl ControllerClient {
     }
 
     /// Whether the target differs from the controller and address that this node already knows.
-    fn is_news(&self, target: &Target) -> bool {
+    fn differs_from_known(&self, target: &Target) -> bool {
         let address = self.proposer.address(target.node);
         self.proposer.controller() != Some(target.node)
             || (target.address.is_some() && target.address != address)

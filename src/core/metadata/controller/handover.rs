@@ -10,10 +10,9 @@ use super::super::controller::proposer::{Proposer, Urgency, Written};
 use super::super::peers::Peers;
 use super::super::publisher::Publisher;
 use super::super::state::handover::preparation::{
-    APPROACH_MS, FORCED_MS, Inquiry, Next, Preparation, Question, Readiness,
+    APPROACH_MS, FORCED_MS, HandoverRequest, LeaderCall, Next, Preparation, Readiness,
 };
 use super::super::state::handover::stop::Collection;
-use super::super::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use super::super::state::proposal::Proposal;
 use super::super::state::{
     Command, ElectLeaders, ElectionKind, ElectionResult, RefusalKind, Response, State,
@@ -23,6 +22,7 @@ use super::LocalNode;
 use super::validator::while_leading;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::messages::control::{ControlCall, ControlResponse};
+use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 use futures::future::{join, join_all};
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
@@ -86,15 +86,15 @@ impl Handovers {
                 self.publisher.wait_applied(log_end).await;
                 let image = self.publisher.image();
                 let change = PlannedChange(proposal.clone());
-                let rehearsed = Arc::clone(&image);
-                let rehearse =
-                    move || change.rehearse(rehearsed.state(), rehearsed.applied_count());
-                let due = spawn::blocking("leader transfers", rehearse).await?;
+                let base_image = Arc::clone(&image);
+                let dry_run =
+                    move || change.dry_run(base_image.state(), base_image.applied_count());
+                let due = spawn::blocking("leader transfers", dry_run).await?;
                 match preparation.next(elapsed_ms(began), image.state(), &due) {
-                    Next::Query(inquiries) => {
+                    Next::Query(leader_calls) => {
                         // The state may change meanwhile, and with it the successors.
                         drop(turn);
-                        self.inquire_all(&mut preparation, began, &inquiries).await;
+                        self.call_leaders(&mut preparation, began, &leader_calls).await;
                     }
                     Next::Write(approved_transfers) => {
                         warn_of_undrained(&preparation, &due);
@@ -106,36 +106,45 @@ impl Handovers {
         timeout(HANDOVER_MAX, while_leading(proposer, prepare)).await.ok()?.ok()?
     }
 
-    async fn inquire_all(
+    async fn call_leaders(
         &self,
         preparation: &mut Preparation,
         began: Instant,
-        inquiries: &[Inquiry],
+        leader_calls: &[LeaderCall],
     ) {
         let mut calls = Vec::new();
-        for inquiry in inquiries {
-            calls.push(self.inquire(inquiry));
+        for leader_call in leader_calls {
+            calls.push(self.call_leader(leader_call));
         }
-        for (inquiry, responses) in inquiries.iter().zip(join_all(calls).await) {
-            for (transfer, response) in inquiry.transfers.iter().zip(responses) {
-                preparation.heard(elapsed_ms(began), inquiry.question, *transfer, response);
+        for (leader_call, responses) in leader_calls.iter().zip(join_all(calls).await) {
+            for (transfer, response) in leader_call.transfers.iter().zip(responses) {
+                preparation.record_response(
+                    elapsed_ms(began),
+                    leader_call.request,
+                    *transfer,
+                    response,
+                );
             }
         }
     }
 
     /// Returns one response for each transfer, or none if the leader did not respond.
-    async fn inquire(&self, inquiry: &Inquiry) -> Vec<Readiness> {
-        let Inquiry { leader, question, transfers } = inquiry;
+    async fn call_leader(&self, leader_call: &LeaderCall) -> Vec<Readiness> {
+        let LeaderCall { leader, request, transfers } = leader_call;
         let image = self.publisher.image();
         let applied_count = image.applied_count();
         let Some(broker) = image.broker(*leader) else { return Vec::new() };
         if *leader == self.node_id {
-            return self.serve(applied_count, *question, transfers).await;
+            return self.serve(applied_count, *request, transfers).await;
         }
-        let call = match (*question, transfers.clone()) {
-            (Question::Approach, transfers) => ControlCall::Approach { applied_count, transfers },
-            (Question::Drain, transfers) => ControlCall::HandOver { applied_count, transfers },
-            (Question::Collect(registration), transfers) => {
+        let call = match (*request, transfers.clone()) {
+            (HandoverRequest::Approach, transfers) => {
+                ControlCall::Approach { applied_count, transfers }
+            }
+            (HandoverRequest::Drain, transfers) => {
+                ControlCall::HandOver { applied_count, transfers }
+            }
+            (HandoverRequest::Collect(registration), transfers) => {
                 ControlCall::Collect { applied_count, registration, transfers }
             }
         };
@@ -165,7 +174,7 @@ impl Handovers {
     pub(super) async fn serve(
         &self,
         applied_count: u64,
-        question: Question,
+        request: HandoverRequest,
         transfers: &[Transfer],
     ) -> Vec<Readiness> {
         let Some(local) = self.local.get() else { return vec![Readiness::Ready; transfers.len()] };
@@ -178,7 +187,7 @@ impl Handovers {
             loop {
                 for (transfer, response) in transfers.iter().zip(&mut responses) {
                     if *response == Readiness::Pending {
-                        *response = local.hand_over(question, transfer).unwrap_or(if_absent);
+                        *response = local.hand_over(request, transfer).unwrap_or(if_absent);
                     }
                 }
                 if !responses.contains(&Readiness::Pending) {
@@ -226,13 +235,13 @@ impl Handovers {
         };
         let drain = async {
             let began = Instant::now();
-            let due = Due { optional: Vec::new(), forced: transfers };
+            let due = DueTransfers { optional: Vec::new(), forced: transfers };
             let mut preparation = Preparation::collecting(within_ms);
             loop {
                 let next =
                     preparation.next(elapsed_ms(began), self.publisher.image().state(), &due);
-                let Next::Query(inquiries) = next else { break };
-                self.inquire_all(&mut preparation, began, &inquiries).await;
+                let Next::Query(leader_calls) = next else { break };
+                self.call_leaders(&mut preparation, began, &leader_calls).await;
             }
         };
         let _ = timeout(Duration::from_millis(within_ms), join(announce, drain)).await;
@@ -243,7 +252,7 @@ fn elapsed_ms(began: Instant) -> u64 {
     u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-fn warn_of_undrained(preparation: &Preparation, due: &Due) {
+fn warn_of_undrained(preparation: &Preparation, due: &DueTransfers) {
     let partitions = preparation.undrained(&due.forced);
     if partitions > 0 {
         purlin_base::warn!(

@@ -258,7 +258,7 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
             alive,
             dead: state.is_dead(node.id),
             diverged: diverged.contains(&node.id),
-            draining: state.is_draining(node.id),
+            draining: state.broker_flags(node.id).is_draining(),
             rack: broker.and_then(|broker| broker.rack.clone()),
         };
         (raft_id(node.id), known)
@@ -296,10 +296,10 @@ pub(super) async fn keep(
         match next_change(&view) {
             Some(Change::Remove(ids)) if !ids.contains(&raft_id(proposer.node_id)) => {
                 give_notice(proposer, &ids).await;
-                carry_out(proposer, Change::Remove(ids)).await;
+                commit_change(proposer, Change::Remove(ids)).await;
             }
             Some(change) => {
-                carry_out(proposer, change).await;
+                commit_change(proposer, change).await;
             }
             None => {
                 validator.succession.yield_if_due(&view).await;
@@ -343,7 +343,7 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
             }
             match successors(view, raft_id(node)) {
                 Some(voters) => {
-                    carry_out(proposer, Change::Voters(voters)).await;
+                    commit_change(proposer, Change::Voters(voters)).await;
                 }
                 None => tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await,
             }
@@ -353,7 +353,7 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
 }
 
 /// Returns whether the change was committed. One that was not may still be.
-async fn carry_out(proposer: &Proposer, change: Change) -> bool {
+async fn commit_change(proposer: &Proposer, change: Change) -> bool {
     purlin_base::info!(?change, "changing the members of the metadata quorum");
     let changing = async {
         let edit = match change.clone() {

@@ -135,11 +135,11 @@ impl Proposer {
         let alone = || roles.membership_config.membership().voter_ids().count() < 2;
         roles.state == ServerState::Leader
             && !self.is_paused()
-            && (alone() || (self.hears_of_a_quorum() && !self.log.is_stalled()))
+            && (alone() || (self.has_quorum_contact() && !self.log.is_stalled()))
     }
 
     /// Whether a majority responded to this leader lately, or it is so new that none could.
-    fn hears_of_a_quorum(&self) -> bool {
+    fn has_quorum_contact(&self) -> bool {
         let silence_max = Duration::from_millis(self.quorum_ms_max);
         self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
     }

@@ -8,8 +8,7 @@ use super::super::controller::proposer::{Proposer, Written};
 use super::super::peers::Peers;
 use super::super::raft::Contacts;
 use super::super::state::State;
-use super::super::state::handover::Transfer;
-use super::super::state::handover::preparation::{Question, Readiness};
+use super::super::state::handover::preparation::{HandoverRequest, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{
     Action, Change, Driver, LinkPause, Plan, Sizes, is_rebuilding,
@@ -19,6 +18,7 @@ use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::messages::control::{ControlCall, ControlResponse, ReplicaSizes};
 use crate::state::configs::{StaticConfigs, defaults};
+use crate::state::handover::Transfer;
 use purlin_admin_api::rebalance::{HealingStatus, Query, Reply};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
@@ -42,7 +42,7 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
     /// Responds for a partition that this node leads, if it has that replica. Never blocks.
-    fn hand_over(&self, question: Question, transfer: &Transfer) -> Option<Readiness>;
+    fn hand_over(&self, request: HandoverRequest, transfer: &Transfer) -> Option<Readiness>;
 
     /// Records that another node stops this registration on purpose. The call may wait for the
     /// disk.
@@ -98,8 +98,9 @@ impl Rebalancer {
             if pause.holds(now_ms, image.state(), &self.contacts.links()) {
                 continue;
             }
-            let automatic = image.state().rebalances_on_join(self.auto_setting(image.state()))
-                && !is_rebuilding(&self.healing.lock().down);
+            let automatic =
+                image.state().rebalancing().starts_on_join(self.auto_setting(image.state()))
+                    && !is_rebuilding(&self.healing.lock().down);
             match driver.next(now_ms, image.state(), automatic) {
                 Action::Wait => {}
                 Action::Plan => {

@@ -8,7 +8,7 @@ use super::super::controller::proposer::Proposer;
 use super::super::messages::consensus::History;
 use super::super::peers::Peers;
 use super::super::raft::{Contacts, Voter};
-use super::super::state::handover::preparation::{Question, Readiness};
+use super::super::state::handover::preparation::{HandoverRequest, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
@@ -140,24 +140,12 @@ impl Service {
             ControlCall::SetNamedConfigs(updates) => {
                 self.write(Extension::SetNamedConfigs(updates)).await
             }
-            ControlCall::AlterAccess(_)
-            | ControlCall::AdvanceBounds(_)
-            | ControlCall::Bucket(_)
-            | ControlCall::Mirror(_)
-            | ControlCall::Diverged(_)
-            | ControlCall::PassOn(_)
+            ControlCall::PassOn(_)
             | ControlCall::MoveVote { .. }
             | ControlCall::MoveController { .. }
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
-            }
-            ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
-            ControlCall::Mirror(change) => self.write(Extension::Mirror(change)).await,
-            ControlCall::Diverged(node) => self.write(Extension::Diverged(node)).await,
-            ControlCall::Bucket(change) => self.write(Extension::Bucket(change)).await,
-            ControlCall::AdvanceBounds(command) => {
-                self.write(Extension::AdvanceBounds(command)).await
             }
             ControlCall::Digest if !self.proposer.leads() => Err(self.proposer.not_controller()),
             ControlCall::Digest => {
@@ -186,16 +174,18 @@ impl Service {
                 Ok(ControlResponse::HighWatermarks(self.rebalancer.local_ends(partitions).await))
             }
             ControlCall::Approach { applied_count, transfers } => {
-                let serving = self.handovers().serve(applied_count, Question::Approach, &transfers);
+                let serving =
+                    self.handovers().serve(applied_count, HandoverRequest::Approach, &transfers);
                 Ok(ControlResponse::Approaching(serving.await))
             }
             ControlCall::Collect { applied_count, registration, transfers } => {
-                let question = Question::Collect(registration);
-                let serving = self.handovers().serve(applied_count, question, &transfers);
+                let request = HandoverRequest::Collect(registration);
+                let serving = self.handovers().serve(applied_count, request, &transfers);
                 Ok(ControlResponse::Approaching(serving.await))
             }
             ControlCall::HandOver { applied_count, mut transfers } => {
-                let serving = self.handovers().serve(applied_count, Question::Drain, &transfers);
+                let serving =
+                    self.handovers().serve(applied_count, HandoverRequest::Drain, &transfers);
                 let mut responses = serving.await.into_iter();
                 transfers.retain(|_| responses.next() != Some(Readiness::Ready));
                 Ok(ControlResponse::HandingOver(transfers))
@@ -246,6 +236,11 @@ impl Service {
                 waited.map_err(|_| Error::Timeout(CONTROL_CALL_MS_MAX))?;
                 Ok(ControlResponse::TakenUp)
             }
+            // The other calls each carry an entry that needs no validation here.
+            call => match call.into_extension().filter(|_| self.proposer.leads()) {
+                Some(entry) => self.write(entry).await,
+                None => Err(self.proposer.not_controller()),
+            },
         }
     }
 

@@ -167,7 +167,7 @@ impl Shell {
         self.has_led = true;
         let mut ticks = pulse::interval(Duration::from_millis(self.options.heartbeat_ms));
         // A node without a transport gets no heartbeats, so it must not expire sessions.
-        let hears = self.peers.disconnections().is_some();
+        let sees_disconnections = self.peers.disconnections().is_some();
         let every = Duration::from_secs(self.options.rebalance_interval_s.max(1));
         let mut rebalance = tokio::time::interval_at(Instant::now() + every, every);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -190,7 +190,7 @@ impl Shell {
                     if self.term() != Some(term) {
                         break End::Term;
                     }
-                    if hears {
+                    if sees_disconnections {
                         work.tick();
                         work.follow_links();
                         silent.send_replace(work.silent_nodes(&self.rebalancer));

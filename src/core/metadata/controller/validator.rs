@@ -11,7 +11,7 @@ use super::super::state::{
 };
 use super::super::{Error, Image};
 use super::membership;
-use super::membership::succession::{Succession, Wanted};
+use super::membership::succession::{Succession, SuccessorCriteria};
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use purlin_base::env::spawn;
 use purlin_base::types::{NodeId, TimestampMs};
@@ -163,16 +163,18 @@ async fn unregister(
     let command = Command::UnregisterBroker(UnregisterBroker { node_id: node });
     let mut after = image.state().clone();
     let removal = command.clone();
-    let rehearse = move || {
+    let dry_run = move || {
         let response = state::apply(&mut after, log_end, removal, &mut Delta::default());
         (after, response)
     };
-    let (after, response) = turn.plan(proposer, rehearse).await?;
+    let (after, response) = turn.plan(proposer, dry_run).await?;
     if response != Response::UnregisterBroker(Ok(())) {
         return Ok(Written { response, applied_count: image.applied_count() });
     }
     // A removed node stops at once, so its successor commits the removal.
-    if node == proposer.node_id && Box::pin(succession.give_way(Wanted::Any)).await {
+    if node == proposer.node_id
+        && Box::pin(succession.transfer_leadership(SuccessorCriteria::Any)).await
+    {
         return Err(proposer.not_controller());
     }
     let Some(_turn) = while_leading(proposer, membership::withdraw_vote(proposer, node)).await?

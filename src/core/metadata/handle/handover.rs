@@ -3,9 +3,12 @@
 //! The controller validates and commits each move, so a node can only ask for one.
 
 use super::Handle;
+use super::channel::ControllerChannel;
 use crate::Error;
+use crate::controller::Service;
 use crate::controller::handover::CALL_WAIT;
-use crate::controller::membership::succession::Wanted;
+use crate::controller::membership::succession::SuccessorCriteria;
+use crate::controller::proposer::Proposer;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::messages::control::{ControlCall, ControlResponse};
 use crate::state::handover::Transfer;
@@ -14,36 +17,66 @@ use futures::future::BoxFuture;
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use purlin_base::types::NodeId;
 use purlin_base::types::version::Feature;
+use std::fmt;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
+/// The part of a [`Handle`] that requests planned handovers.
+#[derive(Clone, Copy)]
+pub struct HandoverClient<'a> {
+    proposer: &'a Proposer,
+    channel: &'a ControllerChannel,
+    service: &'a Service,
+}
+
+impl fmt::Debug for HandoverClient<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HandoverClient").finish_non_exhaustive()
+    }
+}
+
 impl Handle {
+    /// Planned handovers of partition leaders, votes and the role of controller.
+    #[must_use]
+    pub fn handover(&self) -> HandoverClient<'_> {
+        HandoverClient {
+            proposer: &self.0.proposer,
+            channel: &self.0.channel,
+            service: &self.0.control_service,
+        }
+    }
+}
+
+impl<'a> HandoverClient<'a> {
     /// Has the controller move partitions that this stopping node leads. The metadata shows the result.
-    pub fn pass_on(&self, transfers: Vec<Transfer>) -> BoxFuture<'_, ()> {
+    pub fn pass_on(self, transfers: Vec<Transfer>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if let Err(error) = self.commit(ControlCall::PassOn(transfers), CALL_MAX).await {
+            if let Err(error) = self.channel.commit(ControlCall::PassOn(transfers), CALL_MAX).await
+            {
                 purlin_base::debug!(%error, "leaderships were not passed on");
                 sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
             }
         })
     }
 
-    /// As [`Self::wait_taken_up`], for the many writes that wait for one successor: they share a call.
-    pub fn wait_for_successor(&self, node: NodeId, applied_count: u64) -> BoxFuture<'_, ()> {
+    /// As [`Handle::wait_taken_up`], for the many writes that wait for one successor: they share a call.
+    pub fn wait_for_successor(self, node: NodeId, applied_count: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let known = self.0.proposer.handovers.taken_up_by(node);
+            let known = self.proposer.handovers.taken_up_by(node);
             let mut known = known.lock().await;
-            if *known < applied_count && self.wait_taken_up(node, applied_count, CALL_WAIT).await {
+            if *known < applied_count
+                && self.channel.query_taken_up(node, applied_count, CALL_WAIT).await
+            {
                 *known = applied_count;
             }
         })
     }
 
     /// Ends a stop's handover, by draining the leaders that this node is to succeed.
-    pub fn collect_last_records(&self, collection: Collection) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.0.proposer.handovers.collect_last_records(collection).await })
+    pub fn collect_last_records(self, collection: Collection) -> BoxFuture<'a, ()> {
+        Box::pin(async move { self.proposer.handovers.collect_last_records(collection).await })
     }
 
     /// Has the controller hand its role to another voter, and waits until that one is elected.
@@ -51,7 +84,7 @@ impl Handle {
     /// # Errors
     /// See [`Error`]. An order that names its successor may be repeated after any of them.
     pub async fn move_controller(
-        &self,
+        self,
         order: ControllerMove,
         is_dry_run: bool,
     ) -> Result<ControllerOutcome, Error> {
@@ -59,12 +92,16 @@ impl Handle {
             return Ok(ControllerOutcome::Failed("a node id is never negative".to_owned()));
         }
         // A controller of the previous release could not decode the call.
-        let version = self.image().state().metadata_version();
+        let version = self.proposer.publisher.image().state().metadata_version();
         if let Err(message) = version.require(Feature::LeaderTransfer, "moving the controller") {
             return Ok(ControllerOutcome::Failed(message));
         }
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.send_request(ControlCall::MoveController { order, is_dry_run }, within).await? {
+        match self
+            .channel
+            .send_request(ControlCall::MoveController { order, is_dry_run }, within)
+            .await?
+        {
             ControlResponse::ControllerMoved(outcome) => Ok(outcome),
             other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         }
@@ -72,12 +109,14 @@ impl Handle {
 
     /// Hands over the controller's role before a stop, if this node has it. The other voters would
     /// otherwise wait for its lease to end.
-    pub fn resign(&self) -> BoxFuture<'_, ()> {
+    pub fn resign(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let succession = self.control_service().succession();
-            if self.0.proposer.leads() {
+            let succession = self.service.succession();
+            if self.proposer.leads() {
                 // Without a successor, the stop ends the role.
-                let _ = timeout(CALL_MAX, succession.give_way(Wanted::Survivor)).await;
+                let _ =
+                    timeout(CALL_MAX, succession.transfer_leadership(SuccessorCriteria::Survivor))
+                        .await;
             }
         })
     }
@@ -86,17 +125,18 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`]. The call may be repeated after any of them.
-    pub async fn move_vote(&self, order: VoteMove, is_dry_run: bool) -> Result<MoveOutcome, Error> {
+    pub async fn move_vote(self, order: VoteMove, is_dry_run: bool) -> Result<MoveOutcome, Error> {
         if order.from.0 < 0 || order.to.0 < 0 {
             return Ok(MoveOutcome::Refused("a node id is never negative".to_owned()));
         }
         // An older controller could not decode the call.
-        let version = self.image().state().metadata_version();
+        let version = self.proposer.publisher.image().state().metadata_version();
         if let Err(message) = version.require(Feature::StoredVoters, "moving a vote") {
             return Ok(MoveOutcome::Refused(message));
         }
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.send_request(ControlCall::MoveVote { order, is_dry_run }, within).await? {
+        match self.channel.send_request(ControlCall::MoveVote { order, is_dry_run }, within).await?
+        {
             ControlResponse::VoteMoved(outcome) => Ok(outcome),
             other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         }

@@ -5,7 +5,7 @@
 //! the migration's entry.
 
 use super::Handle;
-use crate::controller::proposer::Urgency;
+use crate::controller::proposer::{Proposer, Urgency};
 use crate::controller::{ControlCall, ControlResponse, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::state::handover::ApprovedTransfers;
@@ -14,6 +14,7 @@ use crate::{Error, Peers, wire};
 use openraft::ServerState;
 use purlin_base::types::NodeId;
 use purlin_base::types::version::MetadataVersion;
+use std::fmt;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -22,34 +23,23 @@ const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 /// The longest wait for the snapshot that follows a migration.
 const SNAPSHOT_MS_MAX: u64 = 30_000;
 
+/// The part of a [`Handle`] that migrates an older release's metadata.
+#[derive(Clone, Copy)]
+pub struct Migration<'a> {
+    proposer: &'a Proposer,
+}
+
+impl fmt::Debug for Migration<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Migration").finish_non_exhaustive()
+    }
+}
+
 impl Handle {
-    /// Whether this member waits for [`Self::resume`] before it acts as the controller.
+    /// This member's steps in a migration.
     #[must_use]
-    pub fn is_paused(&self) -> bool {
-        self.0.proposer.is_paused()
-    }
-
-    /// Lets this member act as the controller whenever it leads.
-    pub fn resume(&self) {
-        self.0.proposer.resume();
-    }
-
-    /// Whether this member leads, and has applied everything that was ever committed.
-    pub async fn leads_with_whole_log(&self) -> bool {
-        let raft = &self.0.proposer.raft;
-        let is_leader = raft.roles().state == ServerState::Leader;
-        is_leader && matches!(timeout(CALL_MAX, raft.catch_up()).await, Ok(Ok(())))
-    }
-
-    /// Commits the migration's entry, if the state needs it. Repeating the call is harmless.
-    ///
-    /// # Errors
-    /// See [`Error`]. Only the leader succeeds.
-    pub async fn migrate(&self) -> Result<(), Error> {
-        let Some(entry) = migration::entry(self.image().state()) else { return Ok(()) };
-        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        let urgency = Urgency::Immediate(ApprovedTransfers::default());
-        self.0.proposer.commit(entry, urgency, within).await.map(drop)
+    pub fn migration(&self) -> Migration<'_> {
+        Migration { proposer: &self.0.proposer }
     }
 
     /// Returns once a durable snapshot holds everything that is applied now.
@@ -68,6 +58,39 @@ impl Handle {
         };
         let within = Duration::from_millis(SNAPSHOT_MS_MAX);
         timeout(within, taking).await.map_err(|_| Error::Timeout(SNAPSHOT_MS_MAX))?
+    }
+}
+
+impl Migration<'_> {
+    /// Whether this member waits for [`Self::resume`] before it acts as the controller.
+    #[must_use]
+    pub fn is_paused(self) -> bool {
+        self.proposer.is_paused()
+    }
+
+    /// Lets this member act as the controller whenever it leads.
+    pub fn resume(self) {
+        self.proposer.resume();
+    }
+
+    /// Whether this member leads, and has applied everything that was ever committed.
+    pub async fn leads_with_whole_log(self) -> bool {
+        let raft = &self.proposer.raft;
+        let is_leader = raft.roles().state == ServerState::Leader;
+        is_leader && matches!(timeout(CALL_MAX, raft.catch_up()).await, Ok(Ok(())))
+    }
+
+    /// Commits the migration's entry, if the state needs it. Repeating the call is harmless.
+    ///
+    /// # Errors
+    /// See [`Error`]. Only the leader succeeds.
+    pub async fn migrate(self) -> Result<(), Error> {
+        let Some(entry) = migration::entry(self.proposer.publisher.image().state()) else {
+            return Ok(());
+        };
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        let urgency = Urgency::Immediate(ApprovedTransfers::default());
+        self.proposer.commit(entry, urgency, within).await.map(drop)
     }
 }
 

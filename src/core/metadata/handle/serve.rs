@@ -9,7 +9,7 @@ use purlin_rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
 
 impl Handle {
     /// Records the address that a calling node gave in its handshake.
-    pub(crate) fn heard_from(&self, caller: &Caller) {
+    pub(crate) fn note_address(&self, caller: &Caller) {
         if let Some(node) = caller.node {
             self.found_at(node, &caller.rpc);
         }
@@ -18,7 +18,7 @@ impl Handle {
     /// Notes an address to try for a node that is not where the metadata says.
     pub fn found_at(&self, node: NodeId, address: &str) {
         if node.0 >= 0 {
-            self.0.contacts.heard_from(raft::raft_id(node), address);
+            self.0.contacts.note_address(raft::raft_id(node), address);
         }
     }
 
@@ -42,7 +42,7 @@ impl Handle {
     pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
         // Voters compare their histories in an election.
-        if self.is_paused() && !matches!(call, ControlCall::History(_)) {
+        if self.0.proposer.is_paused() && !matches!(call, ControlCall::History(_)) {
             return Err(Declined("this node is migrating its metadata".to_owned()));
         }
         Ok(wire::pack(&self.0.control_service.respond(call).await))
@@ -68,7 +68,7 @@ impl Handle {
         };
         // Until the founder has admitted itself, a joiner could take its id, so joiners must retry.
         // They must also wait for a migration to end.
-        if self.is_paused() || self.image().state().nodes().next().is_none() {
+        if self.0.proposer.is_paused() || self.image().state().nodes().next().is_none() {
             let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
             return Ok(wire::pack(&ControlResponse::failed(&nobody)));
         }
@@ -82,12 +82,12 @@ impl Handle {
 
 impl RaftHandler for Handle {
     async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
+        self.note_address(&caller);
         self.serve_raft_boxed(RaftCall::Append(request)).await
     }
 
     async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
+        self.note_address(&caller);
         self.serve_raft_boxed(RaftCall::Vote(request)).await
     }
 
@@ -98,7 +98,7 @@ impl RaftHandler for Handle {
 
 impl ControlHandler for Handle {
     async fn control(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
+        self.note_address(&caller);
         self.serve_control(&request).await
     }
 

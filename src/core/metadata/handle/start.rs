@@ -1,12 +1,11 @@
 //! Starts this node's member of the metadata quorum, and its background tasks.
 
+use super::channel::ControllerChannel;
 use super::{Handle, Inner};
 use crate::contact::Contact;
 use crate::controller::proposer::Proposer;
 use crate::controller::{self, ControllerClient};
-use crate::limits::{
-    METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS,
-};
+use crate::limits::{METADATA_PROPOSAL_TIMEOUT_MS, METADATA_QUORUM_LOOK_MS};
 use crate::publisher::Publisher;
 use crate::raft::{self, Peer, Running};
 use crate::state::State;
@@ -18,7 +17,7 @@ use purlin_rpc::Disconnected;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore, broadcast};
+use tokio::sync::{Mutex, broadcast};
 
 /// Starts this node's part of the group on the current runtime. In a group of one it returns once
 /// the node is its controller, with everything that was ever acknowledged applied.
@@ -29,7 +28,7 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     start_member(options, Pause::Never).await
 }
 
-/// As [`start`], but the member [is paused](Handle::is_paused) if its directory or its state needs a
+/// As [`start`], but the member [is paused](super::Migration::is_paused) if its directory or its state needs a
 /// migration. The future is compiled in this crate instead of the caller's.
 pub fn start_node(
     options: MetadataOptions,
@@ -122,12 +121,11 @@ impl Handle {
         };
         Self(Arc::new(Inner {
             proposer,
-            controller_client,
+            channel: ControllerChannel::new(controller_client, Arc::clone(&running.voter)),
             raft_service: raft::Service::new(Arc::clone(&running.voter), cluster_id),
             voter: Arc::clone(&running.voter),
             control_service,
             contacts: Arc::clone(&running.contacts),
-            calls: Semaphore::new(METADATA_PROPOSALS_MAX),
             contact: Contact::new(options.controller.session_timeout_ms),
             suspects: Arc::default(),
             clock: Arc::clone(&options.clock),
@@ -203,7 +201,7 @@ impl Handle {
             )
             .await
             .map_err(|error| failed(error.to_string()))?;
-        if self.is_paused() {
+        if self.0.proposer.is_paused() {
             return Ok(());
         }
         // Only `follow_controller` sets the image's controller, so wait until it has.

@@ -32,7 +32,7 @@ pub struct Liveness {
 struct Session {
     view: BrokerView,
     /// When it was last heard of, or when its session began.
-    heard_ms: u64,
+    last_heartbeat_ms: u64,
     /// How much shorter its session is, until its next heartbeat.
     reduction_ms: u64,
     /// Its last heartbeat under this registration.
@@ -58,7 +58,7 @@ impl Session {
     fn new(view: BrokerView, now_ms: u64) -> Self {
         Self {
             view,
-            heard_ms: now_ms,
+            last_heartbeat_ms: now_ms,
             reduction_ms: 0,
             beat: None,
             gone: None,
@@ -71,8 +71,8 @@ impl Session {
     fn due(&self, now_ms: u64, rules: &Rules) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
-        let expired =
-            now_ms.saturating_sub(self.heard_ms) + self.reduction_ms >= rules.config.session_ms;
+        let expired = now_ms.saturating_sub(self.last_heartbeat_ms) + self.reduction_ms
+            >= rules.config.session_ms;
         let why = self.gone.or(expired.then_some(FenceReason::SessionExpired));
         if let Some(reason) = why {
             let is_held = rules.holds_expiry && self.gone.is_none();
@@ -164,7 +164,7 @@ impl Liveness {
         // Inputs come at least with every tick, so only a gap of more than two ticks is a stall.
         let stalled_ms = (now_ms - self.last_ms).saturating_sub(2 * self.config.heartbeat_ms);
         for session in self.sessions.iter_mut().flat_map(BTreeMap::values_mut) {
-            session.heard_ms = (session.heard_ms + stalled_ms).min(now_ms);
+            session.last_heartbeat_ms = (session.last_heartbeat_ms + stalled_ms).min(now_ms);
         }
     }
 
@@ -204,7 +204,7 @@ impl Liveness {
         if (view.broker_epoch, view.incarnation) != (beat.broker_epoch, beat.incarnation) {
             return Vec::new();
         }
-        (session.heard_ms, session.reduction_ms) = (now_ms, 0);
+        (session.last_heartbeat_ms, session.reduction_ms) = (now_ms, 0);
         session.gone = None;
         session.beat = Some(beat);
         propose(session, now_ms, &rules).into_iter().collect()
@@ -274,7 +274,7 @@ impl Liveness {
         let fenced = self.sessions.iter().flatten().filter(|(_, session)| session.view.fenced);
         fenced.map(move |(id, session)| {
             let silence = Silence {
-                quiet_ms: self.last_ms.saturating_sub(session.heard_ms),
+                quiet_ms: self.last_ms.saturating_sub(session.last_heartbeat_ms),
                 stop_requested: session.beat.as_ref().map(|beat| beat.wants_shutdown),
                 in_controlled_shutdown: session.view.in_controlled_shutdown,
             };
@@ -289,14 +289,18 @@ impl Liveness {
         let sessions = self.sessions.iter().flat_map(BTreeMap::values);
         let unfenced = sessions.filter(|session| !session.view.fenced);
         unfenced
-            .map(|session| session.heard_ms + self.config.session_ms - session.reduction_ms)
+            .map(|session| {
+                session.last_heartbeat_ms + self.config.session_ms - session.reduction_ms
+            })
             .min()
     }
 
     /// Milliseconds since each broker was last heard of, or since the term began; for status pages.
     pub fn ages_ms(&self, now_ms: u64) -> Vec<(NodeId, u64)> {
         let sessions = self.sessions.iter().flatten();
-        sessions.map(|(id, session)| (*id, now_ms.saturating_sub(session.heard_ms))).collect()
+        sessions
+            .map(|(id, session)| (*id, now_ms.saturating_sub(session.last_heartbeat_ms)))
+            .collect()
     }
 }
 

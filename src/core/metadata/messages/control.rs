@@ -8,11 +8,12 @@ use super::super::messages::consensus::{History, Release};
 use super::super::messages::types::LogId;
 use super::super::state::bounds::AdvanceBounds;
 use super::super::state::configs::named::NamedUpdate;
-use super::super::state::handover::Transfer;
 use super::super::state::handover::preparation::Readiness;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response, bucket};
+use crate::state::handover::Transfer;
+use crate::state::proposal::Extension;
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use purlin_base::types::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
@@ -170,6 +171,41 @@ pub(crate) enum ControlCall {
     },
     /// Tells each voter that the controller gives up its role. It needs `Feature::LeaderTransfer`.
     Release(Release),
+}
+
+impl ControlCall {
+    /// The entry of a call that any leader proposes as it is. `None` for a call that needs its own
+    /// arm in the controller's service.
+    pub(crate) fn into_extension(self) -> Option<Extension> {
+        match self {
+            Self::AlterAccess(changes) => Some(Extension::AlterAccess(changes)),
+            Self::AdvanceBounds(command) => Some(Extension::AdvanceBounds(command)),
+            Self::Bucket(change) => Some(Extension::Bucket(change)),
+            Self::Mirror(change) => Some(Extension::Mirror(change)),
+            Self::Diverged(node) => Some(Extension::Diverged(node)),
+            Self::Propose(..)
+            | Self::Heartbeat(..)
+            | Self::Register(..)
+            | Self::Admit(..)
+            | Self::Quorum
+            | Self::TakenUp { .. }
+            | Self::Digest
+            | Self::ReportLogs(..)
+            | Self::SetNamedConfigs(..)
+            | Self::Rebalance(..)
+            | Self::ReplicaSizes
+            | Self::HighWatermarks(..)
+            | Self::HandOver { .. }
+            | Self::Stopping(..)
+            | Self::History(..)
+            | Self::Approach { .. }
+            | Self::PassOn(..)
+            | Self::Collect { .. }
+            | Self::MoveVote { .. }
+            | Self::MoveController { .. }
+            | Self::Release(..) => None,
+        }
+    }
 }
 
 /// The response to a [`ControlCall`].

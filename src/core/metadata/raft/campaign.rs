@@ -80,9 +80,9 @@ impl Voter {
         if self.is_successor() {
             return Some(Duration::ZERO);
         }
-        let heard = *self.heard();
+        let leader_contact = *self.leader_contact();
         let election = Duration::from_millis(timing.election_ms_min);
-        let silence = match (vote.committed, heard.disconnected) {
+        let silence = match (vote.committed, leader_contact.disconnected) {
             (true, true) => timing.lease() + Duration::from_millis(RAFT_HASTE_MARGIN_MS),
             (true, false) => timing.lease() + election,
             (false, _) => backed_off(election, elections),
@@ -90,7 +90,7 @@ impl Voter {
         // Voters with faster disks go first.
         let stagger = Duration::from_millis(RAFT_HASTE_STAGGER_MS * rank)
             + 2 * self.log().activity().write_time();
-        Some((silence + stagger).saturating_sub(heard.at.elapsed()))
+        Some((silence + stagger).saturating_sub(leader_contact.at.elapsed()))
     }
 
     async fn attempt(&self, attempts: &mut Attempts) {
@@ -103,7 +103,7 @@ impl Voter {
         let round_trip = began.elapsed();
         // A cold start still waits for a longer log, which may have what a rollback has lost.
         let waived = self.with_waivers(poll.clone()).await;
-        let silence = self.heard().at.elapsed();
+        let silence = self.leader_contact().at.elapsed();
         let candidate = Candidate {
             id: self.id,
             vote: self.log().vote(),
@@ -114,15 +114,15 @@ impl Voter {
         attempts.polls = attempts.polls.saturating_add(1);
         let outcome = candidate.decide(&voters, &waived);
         let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
-        let stands =
+        let campaigns =
             outcome != PreVoteOutcome::Wait && self.cold_start.permits(self, &poll, is_due).await;
         // A write in flight is a vote for another candidate, or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
-        if !stands || busy || !is_due() {
+        if !campaigns || busy || !is_due() {
             return sleep(backed_off(PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))
                 .await;
         }
-        let after_loss = outcome == PreVoteOutcome::StandAfterLoss;
+        let after_loss = outcome == PreVoteOutcome::CampaignAfterLoss;
         if after_loss {
             purlin_base::error!(
                 "a majority of the metadata voters was rolled back; continuing from the longest \
@@ -130,13 +130,13 @@ impl Voter {
             );
         }
         self.network.switches.count_rolled_back.store(after_loss, Ordering::Relaxed);
-        self.stand(&candidate, &poll).await;
+        self.start_election(&candidate, &poll).await;
         self.await_leader(round_trip, attempts.elections).await;
         attempts.elections = attempts.elections.saturating_add(1);
     }
 
     /// Returns once the candidate's own vote is durable. Errors mean that openraft has stopped.
-    async fn stand(&self, candidate: &Candidate, poll: &PollResponses) {
+    async fn start_election(&self, candidate: &Candidate, poll: &PollResponses) {
         if self.is_successor() {
             purlin_base::info!("the controller hands over to this node; standing for election");
         } else {

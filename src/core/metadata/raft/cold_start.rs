@@ -4,7 +4,7 @@
 use super::clean_stop::CleanStop;
 use super::log_store::LogView;
 use super::rules::PollResponses;
-use super::vote_check::{Audience, Learner, Responses, TermSkip};
+use super::vote_check::{ColdStartQuorum, Learner, Responses, TermSkip};
 use super::voter::Voter;
 use crate::messages::consensus::VoteRequest;
 use crate::messages::types::Vote;
@@ -26,7 +26,7 @@ pub(super) struct ColdStart {
     /// When a quorum first supported this voter.
     since: OnceLock<RunningInstant>,
     awaited: Mutex<Vec<u64>>,
-    audience: OnceLock<Audience>,
+    required_quorum: OnceLock<ColdStartQuorum>,
     /// The nodes that served when this one stopped.
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
@@ -83,10 +83,10 @@ impl ColdStart {
     }
 
     pub(super) fn configure(&self, setting: &str) {
-        self.audience.get_or_init(|| match setting.trim().to_ascii_lowercase().as_str() {
-            "majority" => Audience::Majority,
-            "all" => Audience::All,
-            _ => Audience::Known,
+        self.required_quorum.get_or_init(|| match setting.trim().to_ascii_lowercase().as_str() {
+            "majority" => ColdStartQuorum::Majority,
+            "all" => ColdStartQuorum::All,
+            _ => ColdStartQuorum::Known,
         });
     }
 
@@ -116,11 +116,11 @@ impl ColdStart {
         is_due: impl Fn() -> bool,
     ) -> bool {
         let waited = self.since.get_or_init(RunningInstant::now).elapsed();
-        let audience = self.audience.get().copied().unwrap_or_default();
-        if !audience.is_heard(!self.is_over()) {
+        let required_quorum = self.required_quorum.get().copied().unwrap_or_default();
+        if !required_quorum.requires_poll(!self.is_over()) {
             return true;
         }
-        let awaited = hear(voter, poll, audience, waited).await;
+        let awaited = poll_members(voter, poll, required_quorum, waited).await;
         // A candidate that has won meanwhile ends the others' cold starts, so their stops no longer
         // look clean.
         if !is_due() {
@@ -136,17 +136,17 @@ impl ColdStart {
 }
 
 /// Asks only as many members as the rules need, and returns those to wait for.
-async fn hear(
+async fn poll_members(
     voter: &Voter,
     poll: &PollResponses,
-    audience: Audience,
+    required_quorum: ColdStartQuorum,
     waited: Duration,
 ) -> Vec<u64> {
     let membership = voter.membership();
     let last = voter.log().last();
     let query = |id: u64| voter.probe(id, request());
     let applied = voter.raft.last_applied();
-    let mut heard = Responses {
+    let mut polled = Responses {
         own: voter.id,
         last,
         applied,
@@ -159,12 +159,12 @@ async fn hear(
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
-    if heard.may_miss_replacement() {
+    if polled.may_miss_replacement() {
         let responses = join_all(poll.keys().copied().map(&query)).await;
-        heard.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
+        polled.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
     }
-    if !heard.may_miss_replacement() {
-        return heard.awaited(audience, waited);
+    if !polled.may_miss_replacement() {
+        return polled.awaited(required_quorum, waited);
     }
     let learners = membership.membership().non_write_voter_ids();
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
@@ -175,18 +175,18 @@ async fn hear(
     let responses = join_all(learners.iter().copied().map(&query_learner)).await;
     for (id, response) in learners.into_iter().zip(responses) {
         match response {
-            Some(learner) => heard.learners.push(learner),
-            None => heard.silent_learners.push(id),
+            Some(learner) => polled.learners.push(learner),
+            None => polled.silent_learners.push(id),
         }
     }
     if voter.cold_start.stop().is_some() {
-        heard.stopped_cleanly.insert(voter.id);
+        polled.stopped_cleanly.insert(voter.id);
         for id in poll.keys() {
             if voter.probe(*id, stop_request()).await.is_some_and(|response| response.vote_granted)
             {
-                heard.stopped_cleanly.insert(*id);
+                polled.stopped_cleanly.insert(*id);
             }
         }
     }
-    heard.awaited(audience, waited)
+    polled.awaited(required_quorum, waited)
 }

@@ -5,8 +5,6 @@ use super::super::state::proposal::Proposal;
 use super::clean_stop::{self, CleanStop};
 use super::{checked_file, entry, snapshots, vote};
 use crate::messages::types::{Entry, LogId};
-use crate::state::mirror::Step;
-use crate::state::proposal::Extension;
 use openraft::EntryPayload;
 use purlin_base::env::disk::{Disk, OpenMode};
 use std::path::Path;
@@ -85,19 +83,11 @@ pub fn describe_entry(value: &[u8]) -> Result<String, String> {
     })
 }
 
-/// If `value` is an entry with a mirror's login, the same entry without it.
+/// If `value` is an entry with a login for another cluster, the same entry without it.
 pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
     let mut entry: Entry = codec::decode(entry::VERSION, value).ok()?;
-    let EntryPayload::Normal(Proposal::Extension(Extension::Mirror(change))) = &mut entry.payload
-    else {
-        return None;
-    };
-    match &mut change.step {
-        Step::Create(mirror, _) | Step::FailBack(mirror, ..) => mirror.settings.login.0.clear(),
-        Step::Configure(settings) => settings.login.0.clear(),
-        _ => return None,
-    }
-    Some(codec::encode(entry::VERSION, &entry))
+    let EntryPayload::Normal(proposal) = &mut entry.payload else { return None };
+    proposal.clear_login().then(|| codec::encode(entry::VERSION, &entry))
 }
 
 #[cfg(test)]

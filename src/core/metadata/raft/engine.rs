@@ -20,8 +20,10 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::{AppendEntriesRequest, AppendError};
-use openraft::{EntryPayload, Instant as _, LinearizerOption, Precondition, ServerState};
-use openraft::{SnapshotPolicy, StepDownPolicy};
+use openraft::{
+    EntryPayload, Instant as _, LinearizerOption, Precondition, ServerState, SnapshotPolicy,
+    StepDownPolicy,
+};
 use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,7 +197,7 @@ impl Raft {
     /// Changes the voters, and keeps the previous ones as learners.
     ///
     /// openraft would skip the joint membership if the old and new quorums intersect. A demoted
-    /// voter could then lack the commit of entries that it was needed for: see `rules::Seat`.
+    /// voter could then lack the commit of entries that it was needed for: see `rules::OwnMembership`.
     pub(crate) async fn change_voters(&self, goal: &BTreeSet<u64>) -> Result<(), String> {
         let mut present = Membership::clone(&self.membership());
         loop {

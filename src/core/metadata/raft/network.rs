@@ -43,7 +43,7 @@ const PIECE_ATTEMPTS_MAX: u32 = 5;
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
     /// When each member last responded to this leader, by the wall clock.
-    heard: Mutex<BTreeMap<u64, Contact>>,
+    by_member: Mutex<BTreeMap<u64, Contact>>,
     /// The addresses that members gave in the handshakes of their own connections. A leader needs
     /// them if its followers have moved, because it cannot commit their new addresses without them.
     ways: Mutex<BTreeMap<u64, Way>>,
@@ -73,7 +73,7 @@ pub(crate) struct Contact {
 
 impl Contacts {
     fn note(&self, member: u64, now: TimestampMs, caught_up: bool) {
-        let mut contacts = self.heard.lock();
+        let mut contacts = self.by_member.lock();
         let contact =
             contacts.entry(member).or_insert(Contact { last_response: now, caught_up: None });
         contact.last_response = now;
@@ -84,7 +84,7 @@ impl Contacts {
 
     /// When this member was last heard of.
     pub(crate) fn of(&self, member: u64) -> Option<Contact> {
-        self.heard.lock().get(&member).copied()
+        self.by_member.lock().get(&member).copied()
     }
 
     pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
@@ -113,7 +113,7 @@ impl Contacts {
     }
 
     /// Records the address that a member gave when it called.
-    pub(crate) fn heard_from(&self, member: u64, address: &str) {
+    pub(crate) fn note_address(&self, member: u64, address: &str) {
         let mut ways = self.ways.lock();
         if ways.get(&member).is_none_or(|way| way.address != address) {
             ways.insert(member, Way { address: address.to_owned(), preferred: false });

@@ -1,7 +1,7 @@
 //! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
 //!
 //! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
-//! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
+//! safe when one member did forget. Only [`OwnMembership`] grants a vote that openraft would refuse.
 
 use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
@@ -256,9 +256,9 @@ pub(super) struct Candidate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PreVoteOutcome {
     Wait,
-    Stand,
+    Campaign,
     /// A majority was rolled back, but every voter responded and none has more than this one.
-    StandAfterLoss,
+    CampaignAfterLoss,
 }
 
 impl Candidate {
@@ -277,15 +277,15 @@ impl Candidate {
         let supporter = |id| report(id).filter(|other| other.leaderless && other.last <= self.last);
         let counts = |id| id == self.id || supporter(id).is_some_and(|other| !other.rolled_back);
         if Mutant::PreVoteIgnored.is_active() {
-            PreVoteOutcome::Stand
+            PreVoteOutcome::Campaign
         } else if outranked {
             PreVoteOutcome::Wait
         } else if is_quorum(voters, counts) {
-            PreVoteOutcome::Stand
+            PreVoteOutcome::Campaign
         } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some())
             && !Mutant::MajorityLossBlocks.is_active()
         {
-            PreVoteOutcome::StandAfterLoss
+            PreVoteOutcome::CampaignAfterLoss
         } else {
             PreVoteOutcome::Wait
         }
@@ -294,10 +294,10 @@ impl Candidate {
 
 /// A member's role in the quorum, according to its own log.
 ///
-/// Only a voter stands. So a member that an uncommitted change has made a learner could
+/// Only a voter campaigns. So a member that an uncommitted change has made a learner could
 /// block the election with a longer log, while the others still need its vote.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seat {
+pub(super) struct OwnMembership {
     pub(super) is_voter: bool,
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
@@ -305,7 +305,7 @@ pub(super) struct Seat {
     pub(super) committed_change: Option<LogId>,
 }
 
-impl Seat {
+impl OwnMembership {
     /// Whether the member accepts a candidate although that has a shorter log. Every entry after the
     /// committed change needs a majority of voters without this member, and so does the candidate.
     /// That holds because the committed change is a joint membership.
@@ -388,13 +388,13 @@ mod tests {
         let leader = Report { vote: Vote::new_committed(2, 3), leaderless: false, ..report(5) };
         let rolled_back = Report { rolled_back: true, ..report(1) };
         for (two, three_says, expected) in [
-            (report(5), None, [PreVoteOutcome::Stand; 2]),
+            (report(5), None, [PreVoteOutcome::Campaign; 2]),
             (report(6), None, [PreVoteOutcome::Wait; 2]),
             (rolled_back, None, [PreVoteOutcome::Wait; 2]),
             (rolled_back, Some(report(6)), [PreVoteOutcome::Wait; 2]),
-            (rolled_back, Some(rolled_back), [PreVoteOutcome::StandAfterLoss; 2]),
-            (report(5), Some(leader), [PreVoteOutcome::Wait, PreVoteOutcome::Stand]),
-            (report(5), Some(report(6)), [PreVoteOutcome::Wait, PreVoteOutcome::Stand]),
+            (rolled_back, Some(rolled_back), [PreVoteOutcome::CampaignAfterLoss; 2]),
+            (report(5), Some(leader), [PreVoteOutcome::Wait, PreVoteOutcome::Campaign]),
+            (report(5), Some(report(6)), [PreVoteOutcome::Wait, PreVoteOutcome::Campaign]),
         ] {
             let poll = PollResponses::from([(2, Some(two)), (3, three_says)]);
             assert_eq!([first, later].map(|one| one.decide(&three(), &poll)), expected);
@@ -405,17 +405,17 @@ mod tests {
     /// of three elected nobody for half a minute.
     #[test]
     fn who_was_refused_for_a_shorter_log_leaves_the_election_to_the_other_for_a_while() {
-        let stands = |last, other: Report| {
+        let campaigns = |last, other: Report| {
             let candidate =
                 Candidate { id: 1, vote: other.vote, last, believes_leader: false, defers: false };
             candidate.decide(&three(), &PollResponses::from([(2, Some(other))]))
-                == PreVoteOutcome::Stand
+                == PreVoteOutcome::Campaign
         };
-        assert!(!stands(None, report(9)));
-        assert!(!stands(Some(at(2, 8)), report(9)));
-        assert!(stands(Some(at(2, 8)), report(8)), "the longer log is gone");
-        assert!(stands(Some(at(2, 9)), report(9)), "it has all of it by now");
-        assert!(stands(Some(at(3, 1)), report(9)));
+        assert!(!campaigns(None, report(9)));
+        assert!(!campaigns(Some(at(2, 8)), report(9)));
+        assert!(campaigns(Some(at(2, 8)), report(8)), "the longer log is gone");
+        assert!(campaigns(Some(at(2, 9)), report(9)), "it has all of it by now");
+        assert!(campaigns(Some(at(3, 1)), report(9)));
     }
 
     #[test]

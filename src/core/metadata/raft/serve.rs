@@ -89,7 +89,7 @@ impl Service {
         if !voter.log().is_stalled() && voter.is_foreign_leader(sender).await {
             return Err(declined("the sender holds another history"));
         }
-        voter.hear(sender);
+        voter.note_leader_contact(sender);
         self.require_working_disk()?;
         let voters = voter.voters();
         let intake = voter.trust_status().intake(sender, &voters);
@@ -114,7 +114,7 @@ impl Service {
         let last = request.entries.last().map(|entry| entry.log_id);
         let response = voter.raft.append_entries(request).await.map_err(declined)?;
         if last.is_some() {
-            voter.hear(sender);
+            voter.note_leader_contact(sender);
         }
         let is_success = response == AppendResponse::Success;
         if is_success && vote_check::ends_cold_start(voter.log().last(), committed) {
@@ -148,26 +148,34 @@ impl Service {
         if voter.is_faulty() || !voter.trust_status().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
-        let seat = voter.seat().await.filter(|seat| seat.waives_log_for(request.last_log_id));
+        let own_membership = voter
+            .own_membership()
+            .await
+            .filter(|own_membership| own_membership.waives_log_for(request.last_log_id));
         if request == poll::waiver_request(request.last_log_id) {
-            let required_entry = seat.and_then(|seat| seat.required_entry());
-            return Ok(VoteResponse::new(voter.log().vote(), required_entry, seat.is_some()));
+            let required_entry =
+                own_membership.and_then(|own_membership| own_membership.required_entry());
+            return Ok(VoteResponse::new(
+                voter.log().vote(),
+                required_entry,
+                own_membership.is_some(),
+            ));
         }
         if voter.is_known_as_diverged(request.vote.leader_id.node_id) {
             return Err(declined("the candidate holds another history"));
         }
-        if let Some(seat) = seat {
-            request.last_log_id = seat.last;
+        if let Some(own_membership) = own_membership {
+            request.last_log_id = own_membership.last;
         }
         let response = voter.raft.vote(request).await.map_err(declined)?;
         if response.vote_granted {
-            voter.hear(response.vote);
+            voter.note_leader_contact(response.vote);
         }
         Ok(response)
     }
 
     async fn take_piece(&self, piece: Piece) -> Result<SnapshotPieceResponse, Declined> {
-        self.voter.hear(piece.vote);
+        self.voter.note_leader_contact(piece.vote);
         self.require_working_disk()?;
         self.voter
             .check_history(piece.vote, piece.meta.last_log_id.into_iter())

@@ -9,18 +9,17 @@
 //! not fit the log, it is deleted and rebuilt. A failed write only disables it until the next
 //! start.
 
-use super::super::state::record::{self, Loader, RecordChange, fingerprint};
-use super::super::state::{Delta, State, codec};
 use crate::messages::types::{LogId, Membership};
+use crate::state::record::{Loader, RecordChange, fingerprint};
+use crate::state::{Delta, State, codec, record};
 use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
 use purlin_base::env::spawn;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_storage::limits::SCAN_BUFFER_BYTES;
 use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 use tokio::sync::{mpsc, oneshot};
 
 /// Applied batches that may wait for the state store's thread.

@@ -103,7 +103,7 @@ impl Voter {
     pub(crate) fn note_release(&self, release: Release) {
         if release.ends(self.log().vote()) {
             self.raft.release(release);
-            self.hear(release.leader);
+            self.note_leader_contact(release.leader);
         }
     }
 

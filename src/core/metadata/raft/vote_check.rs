@@ -26,16 +26,16 @@ pub(super) fn ends_cold_start(last: Option<LogId>, committed: Option<LogId>) -> 
 
 /// The values of `purlin.metadata.cold.start.quorum`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Audience {
+pub(super) enum ColdStartQuorum {
     Majority,
     #[default]
     Known,
     All,
 }
 
-impl Audience {
-    /// Whether a voter must hear the other members before it stands.
-    pub(super) fn is_heard(self, is_cold: bool) -> bool {
+impl ColdStartQuorum {
+    /// Whether a voter must poll the other members before it campaigns.
+    pub(super) fn requires_poll(self, is_cold: bool) -> bool {
         is_cold && self != Self::Majority && !Mutant::ColdStartUnchecked.is_active()
     }
 }
@@ -83,8 +83,8 @@ impl Responses<'_> {
     }
 
     /// The members to wait for, when a quorum has supported this voter for `waited`.
-    pub(super) fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
-        self.vote_check().awaited(audience, waited)
+    pub(super) fn awaited(self, required_quorum: ColdStartQuorum, waited: Duration) -> Vec<u64> {
+        self.vote_check().awaited(required_quorum, waited)
     }
 
     fn vote_check(self) -> VoteCheck {
@@ -140,8 +140,10 @@ struct VoteCheck {
 }
 
 impl VoteCheck {
-    fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
-        if self.is_contradicted || (audience == Audience::All && !self.silent_voters.is_empty()) {
+    fn awaited(self, required_quorum: ColdStartQuorum, waited: Duration) -> Vec<u64> {
+        if self.is_contradicted
+            || (required_quorum == ColdStartQuorum::All && !self.silent_voters.is_empty())
+        {
             [self.silent_voters, self.silent_learners].concat()
         } else if waited >= Duration::from_millis(WAIT_FOR_ABSENT_NODE_MS) {
             Vec::new()
@@ -212,14 +214,18 @@ mod tests {
             silent_learners: vec![4],
             ..VoteCheck::default()
         };
-        for (vote_check, audience, awaited) in [
-            (vote_check(true), Audience::Known, &[][..]),
-            (vote_check(false), Audience::Known, &[2_u64, 4]),
-            (vote_check(true), Audience::All, &[2, 4]),
-            (VoteCheck { is_contradicted: true, ..vote_check(true) }, Audience::Known, &[2, 4]),
-            (VoteCheck { longer: vec![3], ..vote_check(true) }, Audience::Known, &[3]),
+        for (vote_check, required_quorum, awaited) in [
+            (vote_check(true), ColdStartQuorum::Known, &[][..]),
+            (vote_check(false), ColdStartQuorum::Known, &[2_u64, 4]),
+            (vote_check(true), ColdStartQuorum::All, &[2, 4]),
+            (
+                VoteCheck { is_contradicted: true, ..vote_check(true) },
+                ColdStartQuorum::Known,
+                &[2, 4],
+            ),
+            (VoteCheck { longer: vec![3], ..vote_check(true) }, ColdStartQuorum::Known, &[3]),
         ] {
-            assert_eq!(vote_check.awaited(audience, Duration::ZERO), awaited);
+            assert_eq!(vote_check.awaited(required_quorum, Duration::ZERO), awaited);
         }
     }
 

@@ -3,7 +3,7 @@
 //! After a start, a voter's files may be an older copy, so it votes only as `rules` permits. A
 //! member stops following for good once a leader contradicts an entry that it has applied.
 
-use super::super::state::State;
+use super::super::state::{State, divergence_advice};
 use super::super::{Image, RaftTiming};
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
@@ -12,7 +12,7 @@ use super::engine::Raft;
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
-use super::rules::{self, Seat, Trust, TrustStatus, Voters};
+use super::rules::{self, OwnMembership, Trust, TrustStatus, Voters};
 use crate::limits::quorum::POLL_PAUSE_MS;
 use crate::messages::types::{LogId, Membership, Vote, node_id, raft_id};
 use purlin_base::env::spawn;
@@ -33,7 +33,7 @@ pub(crate) struct Voter {
     pub(super) raft: Raft,
     pub(super) network: Network,
     trust_status: Mutex<TrustStatus>,
-    heard: Mutex<Heard>,
+    leader_contact: Mutex<LeaderContact>,
     divergence: OnceLock<String>,
     pub(super) cold_start: ColdStart,
     pub(super) conflicts: Conflicts,
@@ -45,7 +45,7 @@ pub(crate) struct Voter {
 
 /// The last contact with a leader, or with a candidate that got this member's vote.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Heard {
+pub(super) struct LeaderContact {
     pub(super) at: Instant,
     /// Whether the leader's connections have closed since.
     pub(super) disconnected: bool,
@@ -70,7 +70,7 @@ impl Voter {
             raft,
             network,
             trust_status: Mutex::new(TrustStatus { trust, target: None }),
-            heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
+            leader_contact: Mutex::new(LeaderContact { at: Instant::now(), disconnected: false }),
             divergence: OnceLock::new(),
             cold_start: ColdStart::after(stop),
             conflicts: Conflicts::default(),
@@ -123,10 +123,10 @@ impl Voter {
     }
 
     /// This member's role according to its own log, or `None` if openraft has stopped.
-    pub(super) async fn seat(&self) -> Option<Seat> {
+    pub(super) async fn own_membership(&self) -> Option<OwnMembership> {
         let id = self.id;
         let last = self.log().last();
-        let reading = self.raft.with_raft_state(move |state| Seat {
+        let reading = self.raft.with_raft_state(move |state| OwnMembership {
             is_voter: state.membership_state.effective().voter_ids().any(|voter| voter == id),
             last,
             committed: state.local_committed().copied(),
@@ -139,14 +139,14 @@ impl Voter {
         self.trust_status.lock()
     }
 
-    pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock()
+    pub(super) fn leader_contact(&self) -> MutexGuard<'_, LeaderContact> {
+        self.leader_contact.lock()
     }
 
     /// Restarts the election timeout, unless the sender's vote is out of date.
-    pub(super) fn hear(&self, sender: Vote) {
+    pub(super) fn note_leader_contact(&self, sender: Vote) {
         if sender >= self.log().vote() {
-            *self.heard() = Heard { at: Instant::now(), disconnected: false };
+            *self.leader_contact() = LeaderContact { at: Instant::now(), disconnected: false };
             if sender.committed {
                 let leader = node_id(sender.leader_id.node_id);
                 // After a release, the next leader does not wait for any silence.
@@ -161,7 +161,7 @@ impl Voter {
     /// its lease.
     pub(crate) fn suspect(&self, node: NodeId) {
         if node_id(self.log().vote().leader_id.node_id) == node {
-            self.heard().disconnected = true;
+            self.leader_contact().disconnected = true;
         }
     }
 
@@ -186,7 +186,7 @@ impl Voter {
             return false;
         }
         if !self.leads() {
-            return self.heard().at.elapsed() <= lease;
+            return self.leader_contact().at.elapsed() <= lease;
         }
         if self.network.switches.cut_off.load(Ordering::Relaxed) {
             return false;
@@ -312,7 +312,7 @@ impl Voter {
 
     /// Stops following, and returns the reason.
     fn diverged(&self, evidence: &str) -> String {
-        let reason = format!("{evidence}: {}", State::divergence_advice(&[node_id(self.id)]));
+        let reason = format!("{evidence}: {}", divergence_advice(&[node_id(self.id)]));
         // A member that forgot its vote may be hearing from a deposed leader.
         if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
             purlin_base::error!("{reason}");

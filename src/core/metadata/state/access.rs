@@ -4,7 +4,7 @@
 //! names the item and holds nothing else.
 
 use super::codec::{self, CodecError};
-use super::record::{RecordChange, VERSION};
+use super::record_format::{RecordChange, VERSION};
 use super::{Refusal, State};
 use purlin_security::access::{Change, Rules};
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use super::command::{Command, CreateTopics, MorePartitions, NewTopic};
 use super::migration::OldRule;
-use super::model::{Partition, State};
+use super::model::{INTERNAL_TOPICS, Partition, State};
 use super::response::{Refusal, RefusalKind, Response, TopicResult};
 use super::{partitions, topics};
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -16,9 +16,6 @@ use std::collections::BTreeMap;
 /// The most replicas on one node. Applying a reassignment checks it, so a change needs a metadata
 /// version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
-
-pub const INTERNAL_TOPICS: [&str; 4] =
-    ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
 /// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
 /// refuses every larger CreateTopics as a whole.
@@ -85,7 +82,7 @@ impl Load {
             next.removing.iter().any(|source| {
                 counts.get(source) > counts.get(target)
                     || !state.is_active(*source)
-                    || state.is_draining(*source)
+                    || state.broker_flags(*source).is_draining()
             })
         };
         let added = next.replicas.iter().filter(|node| !before.replicas.contains(node));
@@ -229,7 +226,7 @@ impl State {
     pub fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
         let factor = if factor > 0 { factor } else { self.replication_factor_derived() };
         let place = |()| {
-            let wanted = partitions::Wanted {
+            let wanted = partitions::PlacementRequest {
                 topic: "",
                 id: TopicId::ZERO,
                 first: 0,

@@ -5,7 +5,7 @@
 use super::codec::{self, CodecError};
 use super::migration::OldRule;
 use super::model::State;
-use super::record::{RecordChange, VERSION};
+use super::record_format::{RecordChange, VERSION};
 use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -47,7 +47,7 @@ impl Delta {
         Self {
             topics: state.topics().map(|topic| (topic.id, TopicChange::Created)).collect_tree(),
             configs: (state.all_configs().map(|(resource, _)| resource.clone()))
-                .chain(state.rebalance_throttle().map(|_| ConfigResource::BrokerDefault))
+                .chain(state.rebalancing().throttle().map(|_| ConfigResource::BrokerDefault))
                 .collect_tree(),
             nodes: state.nodes().map(|node| node.id).collect_tree(),
             brokers: state.brokers().map(|broker| broker.id).collect_tree(),
@@ -121,7 +121,7 @@ impl Delta {
             .filter(|name| before.configs(name) != after.configs(name))
             .cloned()
             .collect_tree();
-        if before.rebalance_throttle() != after.rebalance_throttle() {
+        if before.rebalancing().throttle() != after.rebalancing().throttle() {
             delta.configs.insert(ConfigResource::BrokerDefault);
         }
         let nodes = before.nodes().chain(after.nodes()).map(|node| node.id);

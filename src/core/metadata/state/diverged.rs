@@ -16,7 +16,7 @@ pub(super) fn note(state: &mut State, id: NodeId) {
 
 pub(super) fn refuse_registration(state: &State, id: NodeId) -> Result<(), Refusal> {
     match state.diverged.contains(&id) {
-        true => Err(Refusal::new(RefusalKind::PolicyViolation, State::divergence_advice(&[id]))),
+        true => Err(Refusal::new(RefusalKind::PolicyViolation, divergence_advice(&[id]))),
         false => Ok(()),
     }
 }
@@ -26,15 +26,15 @@ impl State {
     pub fn diverged_nodes(&self) -> Vec<NodeId> {
         self.diverged.iter().copied().collect()
     }
+}
 
-    /// What has happened if these nodes have diverged, and what to do.
-    pub fn divergence_advice(nodes: &[NodeId]) -> String {
-        let nodes: Vec<String> = nodes.iter().map(|id| format!("node {id}")).collect();
-        format!(
-            "committed changes were lost in a rollback, and the only copy of their records is on {}; \
+/// What has happened if these nodes have diverged, and what to do.
+pub fn divergence_advice(nodes: &[NodeId]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(|id| format!("node {id}")).collect();
+    format!(
+        "committed changes were lost in a rollback, and the only copy of their records is on {}; \
              keep the data directory, run `purlin log export --missing --data-dir DIR -b \
              RUNNING_NODE` there, and then replace the node: see \"A forked history\" in docs/operating/RECOVERY.md",
-            nodes.join(" and ")
-        )
-    }
+        nodes.join(" and ")
+    )
 }

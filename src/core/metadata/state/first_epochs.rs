@@ -6,7 +6,7 @@
 use super::codec::{self, CodecError};
 use super::migration::OldRule;
 use super::model::{State, Topic};
-use super::record::{RecordChange, VERSION};
+use super::record_format::{RecordChange, VERSION};
 use purlin_base::types::LeaderEpoch;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,11 +3,12 @@
 //! The lost majority may have committed more than the survivors know. So leader epochs, partition
 //! epochs and producer ids skip ahead, to avoid reusing any that it issued.
 
-use super::configs::{self, ConfigResource, defaults};
+use super::configs::{ConfigResource, defaults};
 use super::election::in_order_of;
-use super::mirror;
-use super::model::{Broker, Node, Partition, State, Topic};
+use super::model::{Broker, Partition, State, Topic};
+use super::node_registry::Node;
 use super::recovery::{Risk, RiskyElection};
+use super::{configs, mirror};
 use purlin_base::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
 pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> State {
     let mut state = before.clone();
     for node in before.nodes().filter(|node| !survivors.contains(&node.id)) {
-        state.nodes.insert_mut(node.id, Arc::new(Node { removed: true, ..Node::clone(node) }));
+        state.nodes.update(Node { removed: true, ..Node::clone(node) });
         state.brokers.remove_mut(&node.id);
         state.served.remove_mut(&node.id);
         state.configs.remove_mut(&ConfigResource::Broker(node.id));
@@ -97,7 +98,7 @@ pub fn separate(
     let mut copy = before.clone();
     mirror::disconnect(&mut copy);
     for node in before.nodes() {
-        copy.nodes.insert_mut(node.id, Arc::new(Node { rpc: String::new(), ..Node::clone(node) }));
+        copy.nodes.update(Node { rpc: String::new(), ..Node::clone(node) });
     }
     for broker in before.brokers() {
         let nowhere = Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };

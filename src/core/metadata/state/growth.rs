@@ -2,10 +2,10 @@
 //!
 //! The retry of an HTTP write must go to the partitions of its first attempt, from any node.
 
-use super::configs::{self, ConfigResource};
+use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::validated::{self, AddedPartitions, unpinned};
-use super::{Delta, Refusal, State, Topic};
+use super::{Delta, Refusal, State, Topic, configs};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
 

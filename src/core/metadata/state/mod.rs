@@ -16,7 +16,13 @@
 //!                      +--> all records, for a snapshot
 //! ```
 //!
-//! Start with `model` (the state) and `command` (its inputs). `brokers` and `isr` lead into
+//! Imports point downwards through three layers:
+//! 1. `proposal`, `validated` and `dispatch` route each entry to its family of commands.
+//! 2. The families (`brokers`, `topics`, `isr`, [`configs`], [`rebalance`] and so on) apply it.
+//! 3. `model` defines [`State`], from parts that know no command's rules.
+//!
+//! Start with `model` (the state) and `command` (its inputs).
+//! `brokers` and `isr` lead into
 //! `election`, which keeps each partition's ISR, ELR and leader. [`recovery`] elects a leader once
 //! an ISR is empty, and [`handover`] prepares a planned change of leader. Commands that depend on a
 //! release's limits or placement pass through `validated` before they are proposed.
@@ -33,6 +39,7 @@
 
 mod access;
 pub mod bounds;
+mod broker_flags;
 mod brokers;
 pub mod bucket;
 mod capacity;
@@ -41,6 +48,7 @@ mod command;
 pub mod configs;
 mod deletions;
 mod delta;
+mod dispatch;
 mod diverged;
 mod election;
 mod elections;
@@ -55,6 +63,7 @@ pub mod migration;
 pub mod mirror;
 mod model;
 mod move_throttles;
+mod node_registry;
 mod nodes;
 mod partitions;
 mod placement;
@@ -65,6 +74,7 @@ mod reassignments;
 pub mod rebalance;
 pub mod receipts;
 pub mod record;
+mod record_format;
 pub mod recovery;
 pub mod replenish;
 mod response;
@@ -74,7 +84,7 @@ mod sweep;
 mod topics;
 pub(crate) mod validated;
 
-pub use capacity::INTERNAL_TOPICS;
+pub use broker_flags::BrokerFlags;
 pub use command::{
     AdmitNode, AllocateProducerIds, AlterConfigs, AlterPartitions, AlterReassignments,
     ChangeFencing, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
@@ -82,59 +92,16 @@ pub use command::{
     FencingChange, IsrChange, LeaderRecoveryState, MorePartitions, NewTopic, Reassignment,
     RegisterBroker, ReplicasFailed, TopicSelector, UnregisterBroker, UpdateFeatures,
 };
+pub use configs::ConfigMap;
 pub use delta::{Delta, TopicChange};
-pub use model::{Broker, ConfigMap, Node, Partition, State, Topic};
+pub use dispatch::apply;
+pub use diverged::divergence_advice;
+pub use model::{Broker, INTERNAL_TOPICS, Partition, State, Topic};
+pub use node_registry::Node;
 pub use response::{
     CreatedTopic, DeletedTopic, ElectionResult, ProducerIdBlock, Refusal, RefusalKind, Response,
     TopicResult,
 };
-
-/// Applies the command at a Raft index. Returns the response for its proposer, and adds what
-/// changed to `delta`.
-pub fn apply(state: &mut State, index: u64, command: Command, delta: &mut Delta) -> Response {
-    match command {
-        Command::RegisterBroker(command) => {
-            Response::RegisterBroker(brokers::register(state, index, command, delta))
-        }
-        Command::ChangeFencing(command) => {
-            Response::ChangeFencing(brokers::change_fencing(state, command, delta))
-        }
-        Command::CreateTopics(command) => {
-            Response::CreateTopics(topics::create(state, command, delta))
-        }
-        Command::DeleteTopics(command) => {
-            Response::DeleteTopics(topics::delete(state, command, delta))
-        }
-        Command::CreatePartitions(command) => {
-            Response::CreatePartitions(partitions::create(state, command, delta))
-        }
-        Command::AlterConfigs(command) => {
-            Response::AlterConfigs(configs::alter(state, &command, delta))
-        }
-        Command::AllocateProducerIds(command) => {
-            Response::AllocateProducerIds(producer_ids::allocate(state, &command, delta))
-        }
-        Command::UpdateFeatures(command) => {
-            Response::UpdateFeatures(features::update(state, &command, delta))
-        }
-        Command::AdmitNode(command) => Response::AdmitNode(nodes::admit(state, command, delta)),
-        Command::UnregisterBroker(command) => {
-            Response::UnregisterBroker(nodes::unregister(state, &command, delta))
-        }
-        Command::AlterPartitions(command) => {
-            Response::AlterPartitions(isr::alter(state, &command, delta))
-        }
-        Command::ElectLeaders(command) => {
-            Response::ElectLeaders(elections::elect(state, &command, delta))
-        }
-        Command::AlterReassignments(command) => {
-            Response::AlterReassignments(reassignments::alter(state, command, delta))
-        }
-        Command::ReplicasFailed(command) => {
-            Response::ReplicasFailed(isr::replicas_failed(state, &command, delta))
-        }
-    }
-}
 
 #[cfg(test)]
 pub(crate) mod tests;

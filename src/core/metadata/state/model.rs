@@ -3,11 +3,14 @@
 //! Maps are persistent (`rpds`) and ordered: a clone costs one reference count per map, and
 //! iteration is the same on every node.
 
+use super::broker_flags::BrokerFlags;
 use super::bucket::BucketState;
 use super::command::{Endpoint, LeaderRecoveryState};
-use super::configs::ConfigResource;
 use super::configs::named::Named;
+use super::configs::{ConfigMap, ConfigResource};
+use super::node_registry::{Node, NodeRegistry};
 use super::rebalance::{Healing, Pins, Rebalancing};
+use super::receipts::Receipts;
 use super::recovery::RiskyElection;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
@@ -16,23 +19,15 @@ use purlin_base::types::{
     ProducerId, TimestampMs, TopicId, TopicName,
 };
 use purlin_security::access::Rules;
-use purlin_settings::broker::{DRAIN, MAINTENANCE};
-use purlin_settings::{Key, Only, PerBroker};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The configs of one resource: only what was set, by name.
-pub type ConfigMap = BTreeMap<String, String>;
 
 /// Everything that the metadata quorum has agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
-    /// Every node that was ever admitted, removed ones included.
-    pub(super) nodes: RedBlackTreeMapSync<NodeId, Arc<Node>>,
-    /// The node of each data directory. It is derived from `nodes`.
-    pub(super) directories: RedBlackTreeMapSync<DirectoryId, NodeId>,
+    pub(super) nodes: NodeRegistry,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
     /// Each broker's latest registration that was unfenced.
     pub(super) served: RedBlackTreeMapSync<NodeId, BrokerEpoch>,
@@ -52,7 +47,7 @@ pub struct State {
     pub(super) deletions: super::deletions::Deletions,
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
     pub(super) diverged: BTreeSet<NodeId>,
-    pub(super) receipts: Arc<super::receipts::Receipts>,
+    pub(super) receipts: Arc<Receipts>,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
     /// The number of partitions of all topics. It is derived from `topics`.
@@ -65,8 +60,7 @@ pub struct State {
 impl Default for State {
     fn default() -> Self {
         Self {
-            nodes: RedBlackTreeMapSync::new_sync(),
-            directories: RedBlackTreeMapSync::new_sync(),
+            nodes: NodeRegistry::default(),
             brokers: RedBlackTreeMapSync::new_sync(),
             served: RedBlackTreeMapSync::new_sync(),
             topics: RedBlackTreeMapSync::new_sync(),
@@ -235,93 +229,36 @@ impl Partition {
     }
 }
 
-/// A data directory that has a node id.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Node {
-    /// The id.
-    pub id: NodeId,
-    /// The directory. No other one ever gets the id.
-    pub directory: DirectoryId,
-    /// Where other nodes reach it, as `host:port`, from its latest admission or registration.
-    pub rpc: String,
-    /// When it was admitted.
-    pub admitted_at: TimestampMs,
-    /// Whether it was removed for good.
-    pub removed: bool,
-}
-
 impl State {
     /// The nodes that were ever admitted, by id, removed ones included.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.nodes.values()
+        self.nodes.iter()
     }
 
     /// One of [`Self::nodes`].
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
-        self.nodes.get(&id)
+        self.nodes.get(id)
     }
 
-    /// The node with this data directory, if it was admitted and not removed.
+    /// What an operator has set to keep leaders or replicas away from a broker.
     #[must_use]
-    pub fn node_by_directory(&self, directory: DirectoryId) -> Option<&Arc<Node>> {
-        self.node(*self.directories.get(&directory)?).filter(|node| !node.removed)
-    }
-
-    /// Whether a broker is being drained (`purlin.drain` or `purlin.maintenance`): it leads nothing
-    /// that another in-sync replica can lead.
-    #[must_use]
-    pub fn is_draining(&self, id: NodeId) -> bool {
-        self.has_flag(id, DRAIN) || self.is_in_maintenance(id)
+    pub fn broker_flags(&self, id: NodeId) -> BrokerFlags<'_> {
+        BrokerFlags::new(self.configs(&ConfigResource::Broker(id)))
     }
 
     /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its
     /// storage is unfit.
     pub fn is_avoided(&self, id: NodeId) -> bool {
-        self.is_draining(id) || super::configs::condition::Condition::of(self, id).is_some()
-    }
-
-    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its
-    /// own.
-    pub fn is_cordoned(&self, id: NodeId) -> bool {
-        purlin_settings::broker::CORDONED_LOG_DIRS
-            .has(&Only(self.configs(&ConfigResource::Broker(id))), "*")
-    }
-
-    pub(crate) fn is_in_maintenance(&self, id: NodeId) -> bool {
-        self.has_flag(id, MAINTENANCE)
-    }
-
-    fn has_flag(&self, id: NodeId, flag: Key<bool, PerBroker>) -> bool {
-        flag.given(&Only(self.configs(&ConfigResource::Broker(id)))) == Some(true)
-    }
-
-    /// How many in-sync replicas an acknowledgement of this partition needs. The ELR is kept by
-    /// this number, so a leader must use it too, and no setting of its own (KIP-966).
-    #[must_use]
-    pub fn insync_replicas_min(&self, topic: &TopicName, partition: &Partition) -> usize {
-        let config = super::sweep::shared_config(self, topic);
-        super::election::insync_min(config.insync_replicas_min, partition)
-    }
-
-    /// The next id for a node that wants none in particular: one more than the highest ever given
-    /// out.
-    #[must_use]
-    pub fn node_id_next(&self) -> NodeId {
-        let last = self.nodes.last().map_or(0, |(id, _)| id.0);
-        let free = |id: &NodeId| !self.nodes.contains_key(id);
-        // After `i32::MAX`, the first unused id will do. The limit on nodes leaves some unused.
-        let next = last.checked_add(1).map(NodeId);
-        next.or_else(|| (1..=i32::MAX).map(NodeId).find(free)).unwrap_or(NodeId::NONE)
+        self.broker_flags(id).is_draining()
+            || super::configs::condition::Condition::of(self, id).is_some()
     }
 
     /// The replication factor of a new topic if neither the request nor a config sets one: one
     /// replica per registered broker, up to 3.
     #[must_use]
     pub fn replication_factor_derived(&self) -> i16 {
-        i16::try_from(self.brokers.size())
-            .unwrap_or(i16::MAX)
-            .clamp(1, super::replenish::FACTOR_DEFAULT)
+        i16::try_from(self.brokers.size()).unwrap_or(i16::MAX).clamp(1, FACTOR_DEFAULT)
     }
 
     /// The partitions that are being reassigned, by topic.
@@ -395,6 +332,12 @@ impl State {
         self.configs.iter().map(|(resource, map)| (resource, &**map))
     }
 
+    /// The replicated state of rebalancing.
+    #[must_use]
+    pub fn rebalancing(&self) -> &Rebalancing {
+        &self.rebalancing
+    }
+
     /// The finalized feature levels.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
@@ -418,5 +361,24 @@ impl State {
     #[must_use]
     pub fn producer_id_next(&self) -> ProducerId {
         self.producer_id_next
+    }
+}
+
+/// The topics in which the cluster keeps its own state.
+pub const INTERNAL_TOPICS: [&str; 4] =
+    ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
+
+/// The factor of a topic whose creator chose none, in a cluster with enough nodes.
+pub(super) const FACTOR_DEFAULT: i16 = 3;
+
+impl State {
+    /// What the cluster has decided about its bucket.
+    pub fn bucket(&self) -> &Arc<BucketState> {
+        &self.bucket
+    }
+
+    /// The receipts of the deletions that are within their grace period.
+    pub fn receipts(&self) -> &Receipts {
+        &self.receipts
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the change that ends a move deletes its entry, so no client has to outlive the move.
 
-use super::configs::{self, ConfigResource};
+use super::configs;
+use super::configs::ConfigResource;
 use super::delta::Delta;
 use super::model::{Partition, State, Topic};
 use purlin_base::ordered::CollectTree as _;

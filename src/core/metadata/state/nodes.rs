@@ -7,12 +7,12 @@
 use super::command::{AdmitNode, UnregisterBroker};
 use super::configs::ConfigResource;
 use super::delta::Delta;
-use super::model::{Node, State};
+use super::model::State;
+use super::node_registry::Node;
 use super::response::{Refusal, RefusalKind};
 use crate::limits::METADATA_NODES_EVER_MAX;
 use purlin_base::limits::METADATA_BROKERS_MAX;
 use purlin_base::types::{DirectoryId, NodeId};
-use std::sync::Arc;
 
 /// Gives a directory its node id: the one that it has, the one that it requests, or the next.
 pub(super) fn admit(
@@ -24,7 +24,7 @@ pub(super) fn admit(
     if directory.is_zero() {
         return refuse(RefusalKind::InvalidRequest, "the data directory has no id".to_owned());
     }
-    if let Some(known) = state.directories.get(&directory).and_then(|id| state.node(*id)) {
+    if let Some(known) = state.nodes.by_directory(directory) {
         let id = known_again(known, wanted)?;
         reached_at(state, id, &rpc, delta);
         return Ok(id);
@@ -36,7 +36,7 @@ pub(super) fn admit(
             format!("the cluster has {METADATA_BROKERS_MAX} nodes; no more are supported"),
         );
     }
-    if state.nodes.size() >= METADATA_NODES_EVER_MAX {
+    if state.nodes.len() >= METADATA_NODES_EVER_MAX {
         return refuse(
             RefusalKind::PolicyViolation,
             format!("{METADATA_NODES_EVER_MAX} node ids have been given out; there are no more"),
@@ -44,11 +44,10 @@ pub(super) fn admit(
     }
     let id = match wanted {
         Some(id) => check_wanted(state, id)?,
-        None => state.node_id_next(),
+        None => state.nodes.next_id(),
     };
     let node = Node { id, directory, rpc, admitted_at: now, removed: false };
-    state.nodes.insert_mut(id, Arc::new(node));
-    state.directories.insert_mut(directory, id);
+    state.nodes.insert(node);
     delta.nodes.insert(id);
     Ok(id)
 }
@@ -57,7 +56,7 @@ pub(super) fn admit(
 pub(super) fn reached_at(state: &mut State, id: NodeId, rpc: &str, delta: &mut Delta) {
     let Some(node) = state.node(id).filter(|node| node.rpc != rpc) else { return };
     let moved = Node { rpc: rpc.to_owned(), ..Node::clone(node) };
-    state.nodes.insert_mut(id, Arc::new(moved));
+    state.nodes.update(moved);
     delta.nodes.insert(id);
 }
 
@@ -185,7 +184,7 @@ pub(super) fn unregister(
             format!("node {id} is the only one that is active; without it there is no cluster"),
         );
     }
-    state.nodes.insert_mut(id, Arc::new(node));
+    state.nodes.update(node);
     delta.nodes.insert(id);
     if state.brokers.remove_mut(&id) {
         state.served.remove_mut(&id);

@@ -117,7 +117,7 @@ fn added_partitions(
     match &more.assignments {
         Some(assignments) => assigned(state, assignments, additional, current, factor),
         None => {
-            let wanted = Wanted {
+            let wanted = PlacementRequest {
                 topic: &more.name,
                 id: topic.id,
                 first: current,
@@ -130,7 +130,7 @@ fn added_partitions(
 }
 
 /// Partitions `first .. first + count` of a topic.
-pub(super) struct Wanted<'a> {
+pub(super) struct PlacementRequest<'a> {
     pub(super) topic: &'a str,
     pub(super) id: TopicId,
     pub(super) first: usize,
@@ -142,12 +142,13 @@ pub(super) struct Wanted<'a> {
 pub(super) fn placed(
     state: &State,
     load: &mut Load,
-    wanted: &Wanted<'_>,
+    wanted: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let mut candidates = Candidate::all(state);
-    let cordoned = candidates.iter().map(|node| node.id).find(|id| state.is_cordoned(*id));
+    let cordoned =
+        candidates.iter().map(|node| node.id).find(|id| state.broker_flags(*id).is_cordoned());
     let registered = candidates.len();
-    candidates.retain(|node| !state.is_cordoned(node.id));
+    candidates.retain(|node| !state.broker_flags(node.id).is_cordoned());
     if let Some(id) =
         cordoned.filter(|_| (candidates.len() + 1..=registered).contains(&wanted.factor))
     {
@@ -165,7 +166,7 @@ pub(super) fn placed(
         candidates.retain(|node| {
             !overloaded.contains_key(&node.id)
                 && state.is_active(node.id)
-                && !state.is_draining(node.id)
+                && !state.broker_flags(node.id).is_draining()
         });
         if candidates.len() < wanted.factor {
             return Err(refusal.clone());
@@ -176,7 +177,7 @@ pub(super) fn placed(
 fn placed_on(
     state: &State,
     candidates: &[Candidate],
-    &Wanted { id, first, count, factor, .. }: &Wanted<'_>,
+    &PlacementRequest { id, first, count, factor, .. }: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let statuses = BrokerStatuses::of(state);
     // Old entries are placed while they are applied, so earlier versions keep their placement.
@@ -264,7 +265,9 @@ pub(super) fn check_assignment(
     if let Some(unknown) = sorted.iter().find(|id| state.broker(**id).is_none()) {
         return refuse(format!("a partition was given broker {unknown}, which is not registered"));
     }
-    if let Some(id) = sorted.iter().find(|id| !current.contains(id) && state.is_cordoned(**id)) {
+    if let Some(id) =
+        sorted.iter().find(|id| !current.contains(id) && state.broker_flags(**id).is_cordoned())
+    {
         return refuse(cordon_advice(*id));
     }
     match factor {

@@ -15,7 +15,7 @@ mod even;
 
 use super::model::{Broker, State};
 use super::rebalance::shares;
-use super::record::fingerprint;
+use super::record_format::fingerprint;
 use super::response::{Refusal, RefusalKind};
 use even::Even;
 use purlin_base::types::NodeId;
@@ -41,8 +41,8 @@ impl Candidate {
             rack: broker.rack.clone(),
             active: broker.is_active(),
             draining: state.is_avoided(broker.id),
-            disk_bytes: state.disk_size(broker.id),
-            crowded: state.is_crowded(broker.id),
+            disk_bytes: state.healing.disk_size(broker.id),
+            crowded: state.healing.is_crowded(broker.id),
         };
         state.brokers().map(of).collect()
     }

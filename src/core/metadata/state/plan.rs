@@ -35,7 +35,7 @@ impl LayoutBroker {
             id: broker.id,
             rack: broker.rack.clone(),
             active: broker.is_active(),
-            draining: state.is_avoided(broker.id) || state.is_cordoned(broker.id),
+            draining: state.is_avoided(broker.id) || state.broker_flags(broker.id).is_cordoned(),
         };
         state.brokers().map(broker).collect()
     }

@@ -7,7 +7,7 @@ use super::command::AllocateProducerIds;
 use super::delta::Delta;
 use super::migration::OldRule;
 use super::model::State;
-use super::record::fingerprint;
+use super::record_format::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
 use purlin_base::types::{IncarnationId, ProducerId};
 

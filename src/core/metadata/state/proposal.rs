@@ -4,12 +4,13 @@
 //! does, and puts extensions under one variant index that `Command` does not use.
 
 use super::bounds::{self, AdvanceBounds};
+use super::configs::ConfigUpdate;
 use super::configs::named::{self, NamedUpdate};
 use super::handover::ApprovedTransfers;
 use super::links::{self, LeaderMove};
 use super::recovery::{self, ElectRecovered};
-use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
-use super::{Command, Delta, Response, State, bucket, rebalance};
+use super::validated::{AddedPartitions, AddedTopic, WithPins, unpinned};
+use super::{Command, Delta, Response, State, bucket, rebalance, validated};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::Feature;
 use purlin_base::types::{NodeId, TimestampMs};
@@ -19,6 +20,7 @@ use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
+use std::sync::Arc;
 
 const EXTENSION_INDEX: u32 = 128;
 
@@ -75,6 +77,19 @@ impl Proposal {
             }
             _ => None,
         }
+    }
+
+    /// Removes the login for another cluster, which holds secrets. Returns whether this kind of
+    /// proposal has one.
+    pub(crate) fn clear_login(&mut self) -> bool {
+        use super::mirror::Step;
+        let Self::Extension(Extension::Mirror(change)) = self else { return false };
+        match &mut change.step {
+            Step::Create(mirror, _) | Step::FailBack(mirror, ..) => mirror.settings.login.0.clear(),
+            Step::Configure(settings) => settings.login.0.clear(),
+            _ => return false,
+        }
+        true
     }
 
     /// Whether it can take a right away from someone.
@@ -227,5 +242,21 @@ impl<'de, V: VariantAccess<'de>> EnumAccess<'de> for Peeked<V> {
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, V), V::Error> {
         Ok((seed.deserialize(U32Deserializer::<V::Error>::new(self.0))?, self.1))
+    }
+}
+
+impl ApprovedTransfers {
+    /// Applies a proposal that may make only these transfers.
+    fn apply(
+        self,
+        proposal: Proposal,
+        state: &mut State,
+        index: u64,
+        delta: &mut Delta,
+    ) -> Response {
+        state.approved_transfers = (!Mutant::ClearanceIgnored.is_active()).then(|| Arc::new(self));
+        let response = proposal.apply(state, index, delta);
+        state.approved_transfers = None;
+        response
     }
 }

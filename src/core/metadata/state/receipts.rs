@@ -72,13 +72,6 @@ impl Receipt {
     }
 }
 
-impl State {
-    /// The receipts of the deletions that are within their grace period.
-    pub fn receipts(&self) -> &Receipts {
-        &self.receipts
-    }
-}
-
 pub(super) fn note(state: &mut State, mut deletions: Receipts) {
     // A repeated request must not replace the receipt of the one that deleted the topic.
     deletions.retain(|id, _| state.topic_by_id(*id).is_some());

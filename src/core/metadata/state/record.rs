@@ -42,15 +42,19 @@
 //! Invariants: [`visit`] and [`Loader`] are each other's inverse; [`changes`] between two states
 //! turns the records of the one into those of the other.
 
+pub use super::record_format::{RecordChange, fingerprint};
+
 use super::bucket::BucketState;
 use super::codec::{self, CodecError};
-use super::configs::ConfigResource;
 use super::configs::named::Named;
+use super::configs::{ConfigMap, ConfigResource};
 use super::delta::{Delta, TopicChange};
 use super::mirror::record as mirrors;
-use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
+use super::model::{Broker, Partition, State, Topic};
+use super::node_registry::Node;
 use super::rebalance::{Healing, PinMap, Pins, Rebalancing};
 use super::receipts::Receipts;
+use super::record_format::VERSION;
 use super::recovery::RiskyElection;
 use super::{access, deletions, first_epochs, topics};
 use purlin_base::ordered::CollectTree as _;
@@ -62,9 +66,6 @@ use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// Version of all values below.
-pub(super) const VERSION: u8 = 2;
 
 /// Why records are not a state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -321,17 +322,6 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     }
 }
 
-/// One record that differs between two states.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordChange {
-    /// Its key.
-    pub key: Vec<u8>,
-    /// Its value in the earlier state, if it has one there.
-    pub before: Option<Vec<u8>>,
-    /// Its value in the later state, if it has one there.
-    pub after: Option<Vec<u8>>,
-}
-
 /// The records that differ between two states, given the delta between them.
 #[must_use]
 pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange> {
@@ -445,19 +435,6 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     out.extend(after.first_epochs.changes_since(&before.first_epochs));
     out.extend(mirrors::changes(&before.mirrors, &after.mirrors));
     out
-}
-
-/// A hash of one record. The sum over all records shows whether any is missing, changed or extra,
-/// and can be kept up to date record by record.
-#[must_use]
-pub fn fingerprint(key: &[u8], value: &[u8]) -> u64 {
-    let low = crc32c::crc32c_append(crc32c::crc32c(key), value);
-    let high = crc32c::crc32c_append(crc32c::crc32c(value), key);
-    let mut mixed = (u64::from(high) << 32) | u64::from(low);
-    // The finalizer of splitmix64: a sum of bare CRCs would let differences cancel out.
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 /// The sum of all records' fingerprints: equal on nodes that applied the same entries alike.
@@ -574,12 +551,13 @@ impl Loader {
                 if node.id != id {
                     return Err(RecordError::Mismatch(format!("node {} is under {id}", node.id)));
                 }
-                if let Some(other) = self.state.directories.get(&node.directory) {
+                if let Some(other) =
+                    self.state.nodes.by_directory(node.directory).map(|other| other.id)
+                {
                     let message = format!("nodes {id} and {other} have the same directory");
                     return Err(RecordError::Mismatch(message));
                 }
-                self.state.directories.insert_mut(node.directory, id);
-                self.state.nodes.insert_mut(id, Arc::new(node));
+                self.state.nodes.insert(node);
             }
             b'p' => {
                 let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;

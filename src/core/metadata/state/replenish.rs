@@ -7,7 +7,7 @@
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
-use super::model::{Partition, State, Topic};
+use super::model::{FACTOR_DEFAULT, Partition, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
 use super::response::{Refusal, RefusalKind};
 use super::{INTERNAL_TOPICS, sweep};
@@ -16,9 +16,6 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::point::PIPELINES_TOPIC;
 use purlin_base::types::restore::REPLICAS_TARGET_CONFIG;
 use purlin_base::types::version::{Feature, MetadataVersion};
-
-/// The factor of a topic whose creator chose none, in a cluster with enough nodes.
-pub(super) const FACTOR_DEFAULT: i16 = 3;
 
 impl Topic {
     /// The replication factor that the topic has, or will get once there are enough nodes.

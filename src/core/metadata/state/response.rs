@@ -184,3 +184,8 @@ impl RefusalKind {
         self == Self::IneligibleReplica || Mutant::AnyRefusalSettles.is_active()
     }
 }
+
+/// The refusal of a validated change whose `subject` was changed after the validation.
+pub(super) fn conflict(subject: &str) -> Refusal {
+    Refusal::new(RefusalKind::NotAttempted, format!("{subject} changed concurrently; try again"))
+}

@@ -9,7 +9,7 @@
 
 mod response;
 
-pub use response::{Question, StopCheckResponse, StopDecision, Target};
+pub use response::{StopCheckRequest, StopCheckResponse, StopDecision, Target};
 
 use super::election::{BrokerStatuses, Election, insync_min, insync_min_of};
 use super::model::{Partition, State};
@@ -118,7 +118,9 @@ impl Roster {
             let absence = match () {
                 () if broker.fenced => Some(Absence::Down),
                 () if broker.in_controlled_shutdown => Some(Absence::Stopping),
-                () if state.is_in_maintenance(broker.id) => Some(Absence::Maintenance),
+                () if state.broker_flags(broker.id).is_in_maintenance() => {
+                    Some(Absence::Maintenance)
+                }
                 () => None,
             };
             roster.add(broker.id, absence);

@@ -5,7 +5,8 @@
 //! dead at once. It keeps its replicas until their copies are in sync, so a wrong guess only costs
 //! copying.
 
-use super::model::{Node, Partition, State};
+use super::model::{Partition, State};
+use super::node_registry::Node;
 use purlin_base::types::NodeId;
 
 fn precedes(old: &Node, new: &Node) -> bool {

@@ -5,12 +5,11 @@
 //! throttle and its record of risks are kept up to date. The caller raises the epochs, usually
 //! through [`Election::settle`].
 
-use super::capacity::INTERNAL_TOPICS;
-use super::configs::{ConfigResource, SharedConfig};
+use super::configs::{ConfigMap, ConfigResource, SharedConfig};
 use super::delta::Delta;
-use super::election::{BrokerStatuses, Election};
+use super::election::{BrokerStatuses, Election, insync_min};
 use super::migration::OldRule;
-use super::model::{ConfigMap, Partition, State, Topic};
+use super::model::{INTERNAL_TOPICS, Partition, State, Topic};
 use super::response::{Refusal, RefusalKind};
 use purlin_base::types::{PartitionIndex, TopicId, TopicName};
 use std::sync::Arc;
@@ -144,5 +143,15 @@ fn with_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partit
             RefusalKind::UnknownTopic,
             format!("topic '{}' has no partition {index}", topic.name),
         )),
+    }
+}
+
+impl State {
+    /// How many in-sync replicas an acknowledgement of this partition needs. The ELR is kept by
+    /// this number, so a leader must use it too, and no setting of its own (KIP-966).
+    #[must_use]
+    pub fn insync_replicas_min(&self, topic: &TopicName, partition: &Partition) -> usize {
+        let config = shared_config(self, topic);
+        insync_min(config.insync_replicas_min, partition)
     }
 }

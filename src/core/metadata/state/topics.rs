@@ -5,13 +5,13 @@
 
 use super::capacity::Load;
 use super::command::{ConfigChange, CreateTopics, DeleteTopics, NewTopic, TopicSelector};
-use super::configs::{self, ConfigResource};
+use super::configs::{ConfigMap, ConfigResource};
 use super::delta::Delta;
 use super::election::{self, BrokerStatuses};
-use super::model::{ConfigMap, Partition, State, Topic};
+use super::model::{Partition, State, Topic};
 use super::partitions::{self, check_assignment};
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
-use super::{rebalance, replenish};
+use super::{configs, rebalance, replenish};
 use crate::limits::{PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
 use purlin_base::limits::PARTITIONS_MAX;
 use purlin_base::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
@@ -212,7 +212,8 @@ fn placed_partitions(
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let factor = usize::try_from(factor).unwrap_or(usize::MAX);
     check_bounds(state, count)?;
-    let wanted = partitions::Wanted { topic: &new.name, id: new.id, first: 0, count, factor };
+    let wanted =
+        partitions::PlacementRequest { topic: &new.name, id: new.id, first: 0, count, factor };
     partitions::placed(state, load, &wanted)
 }
 

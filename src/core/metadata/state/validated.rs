@@ -3,11 +3,12 @@
 //! Known config keys, limits and placement change between releases, so only [`validate`] runs
 //! them. The log holds the outcome, and applying it checks nothing but conflicts.
 
-use super::configs::ConfigResource;
+use super::configs::{ConfigResource, ConfigUpdate};
 use super::proposal::Extension;
+use super::response::conflict;
 use super::{
-    Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic, capacity, partitions,
-    rebalance, topics,
+    Command, ConfigMap, Delta, Refusal, Response, State, Topic, capacity, partitions, rebalance,
+    topics,
 };
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
@@ -29,14 +30,6 @@ pub(crate) struct AddedPartitions {
     pub(super) topic: TopicId,
     pub(super) first: usize,
     replicas: Vec<Vec<NodeId>>,
-}
-
-/// A compare-and-set of all configs of one resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ConfigUpdate {
-    pub(super) resource: ConfigResource,
-    pub(super) before: ConfigMap,
-    pub(super) after: ConfigMap,
 }
 
 /// Whether this command goes through [`validate`].
@@ -213,8 +206,4 @@ pub(super) fn add_partitions(
         Ok(())
     };
     added.iter().map(add).collect()
-}
-
-pub(super) fn conflict(subject: &str) -> Refusal {
-    Refusal::new(RefusalKind::NotAttempted, format!("{subject} changed concurrently; try again"))
 }

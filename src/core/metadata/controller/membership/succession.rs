@@ -26,7 +26,7 @@ const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
 /// Which voters may succeed the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum SuccessorCriteria {
     /// The operator has named this one.
     Node(u64),
     /// Any voter that is not drained.
@@ -45,12 +45,12 @@ pub(crate) fn should_yield(view: &View) -> bool {
 /// responds, and would count in an election.
 pub(crate) fn choose(
     view: &View,
-    wanted: Wanted,
+    wanted: SuccessorCriteria,
     supports: impl Fn(u64) -> bool,
 ) -> Result<u64, Objection> {
     let [voters] = view.voters.as_slice() else { return Err(Objection::Changing) };
     let takes_drained =
-        wanted == Wanted::Survivor || Mutant::DrainedControllersAlternate.is_active();
+        wanted == SuccessorCriteria::Survivor || Mutant::DrainedControllersAlternate.is_active();
     let check = |id: u64| {
         let node = view.nodes.get(&id).ok_or(Objection::Unknown(id))?;
         match voters.contains(&id) {
@@ -66,7 +66,7 @@ pub(crate) fn choose(
     let rank =
         |id: &u64| (view.is_draining(*id), view.members.get(id).and_then(|member| member.lag), *id);
     let successor = match wanted {
-        Wanted::Node(id) => check(id)?,
+        SuccessorCriteria::Node(id) => check(id)?,
         _ if voters.iter().eq([&view.own]) => return Err(Objection::OnlyVoter(view.own)),
         _ => {
             let others = voters.iter().copied().filter(|id| *id != view.own);
@@ -74,7 +74,7 @@ pub(crate) fn choose(
         }
     };
     let counts = |id: u64| match wanted {
-        Wanted::Survivor => id != view.own && supports(id) && view.is_promotable(id),
+        SuccessorCriteria::Survivor => id != view.own && supports(id) && view.is_promotable(id),
         _ => id == view.own || supports(id),
     };
     let has_quorum = 2 * voters.iter().filter(|id| counts(**id)).count() > voters.len();
@@ -125,7 +125,11 @@ impl Succession {
     }
 
     /// Chooses among the voters that respond now. Proposals go on meanwhile.
-    pub(super) async fn find(&self, view: &View, wanted: Wanted) -> Result<u64, Objection> {
+    pub(super) async fn find(
+        &self,
+        view: &View,
+        wanted: SuccessorCriteria,
+    ) -> Result<u64, Objection> {
         let version = self.proposer.publisher.image().state().metadata_version();
         if !version.supports(Feature::LeaderTransfer) {
             return Err(Objection::NoSuccessor);
@@ -148,7 +152,7 @@ impl Succession {
         let is_resting = self.yielded.lock().is_some_and(|at| at.elapsed() < pause);
         if should_yield(view)
             && !is_resting
-            && let Ok(successor) = self.find(view, Wanted::Any).await
+            && let Ok(successor) = self.find(view, SuccessorCriteria::Any).await
         {
             *self.yielded.lock() = Some(Instant::now());
             self.pass_to(successor).await;
@@ -156,7 +160,7 @@ impl Succession {
     }
 
     /// Gives up the role if a voter can take it. Returns whether another node has it now.
-    pub(crate) async fn give_way(&self, wanted: Wanted) -> bool {
+    pub(crate) async fn transfer_leadership(&self, wanted: SuccessorCriteria) -> bool {
         let Ok(_turn) = timeout(CALL_MAX, self.proposer.membership_turn.lock()).await else {
             return false;
         };
@@ -176,7 +180,8 @@ impl Succession {
         if order.to == Some(from) {
             return Ok(ControllerOutcome::Unchanged(from));
         }
-        let wanted = order.to.map_or(Wanted::Any, |to| Wanted::Node(raft_id(to)));
+        let wanted =
+            order.to.map_or(SuccessorCriteria::Any, |to| SuccessorCriteria::Node(raft_id(to)));
         let successor = match self.find(&view, wanted).await {
             Ok(successor) => successor,
             Err(objection) => return Ok(ControllerOutcome::Failed(objection.to_string())),
@@ -208,13 +213,16 @@ mod tests {
     #[test]
     fn the_successor_is_the_fit_voter_that_lacks_the_fewest_entries() {
         let mut five = view(5, &[1, 2, 3], 3);
-        assert_eq!(choose(&five, Wanted::Any, |_| true), Ok(2));
-        assert_eq!(choose(&five, Wanted::Any, |id| id != 2), Ok(3));
-        assert_eq!(choose(&five, Wanted::Any, |_| false), Err(Objection::NoSuccessor));
+        assert_eq!(choose(&five, SuccessorCriteria::Any, |_| true), Ok(2));
+        assert_eq!(choose(&five, SuccessorCriteria::Any, |id| id != 2), Ok(3));
+        assert_eq!(choose(&five, SuccessorCriteria::Any, |_| false), Err(Objection::NoSuccessor));
         set_lag(&mut five, 2, 1);
-        assert_eq!(choose(&five, Wanted::Any, |_| true), Ok(3));
-        assert_eq!(choose(&five, Wanted::Node(2), |_| true), Ok(2));
-        assert_eq!(choose(&view(2, &[1], 1), Wanted::Any, |_| true), Err(Objection::OnlyVoter(1)));
+        assert_eq!(choose(&five, SuccessorCriteria::Any, |_| true), Ok(3));
+        assert_eq!(choose(&five, SuccessorCriteria::Node(2), |_| true), Ok(2));
+        assert_eq!(
+            choose(&view(2, &[1], 1), SuccessorCriteria::Any, |_| true),
+            Err(Objection::OnlyVoter(1))
+        );
     }
 
     #[test]
@@ -222,7 +230,7 @@ mod tests {
         let after = |change: fn(&mut View)| {
             let mut five = view(5, &[1, 2, 3], 3);
             change(&mut five);
-            choose(&five, Wanted::Node(2), |_| true).err()
+            choose(&five, SuccessorCriteria::Node(2), |_| true).err()
         };
         assert_eq!(after(|_| {}), None);
         assert_eq!(after(|view| node(view, 2).alive = false), Some(Objection::Down(2)));
@@ -233,23 +241,26 @@ mod tests {
         assert_eq!(behind, Some(Objection::Behind(2)));
 
         let six = view(6, &[1, 2, 3, 4, 5], 5);
-        assert_eq!(choose(&six, Wanted::Node(9), |_| true), Err(Objection::Unknown(9)));
-        assert_eq!(choose(&six, Wanted::Node(6), |_| true), Err(Objection::NoVote(6)));
-        assert_eq!(choose(&six, Wanted::Node(2), |id| id != 2), Err(Objection::Down(2)));
-        assert_eq!(choose(&six, Wanted::Node(2), |id| id == 2), Err(Objection::NoQuorum));
-        assert_eq!(choose(&six, Wanted::Node(2), |id| id <= 3), Ok(2));
+        assert_eq!(choose(&six, SuccessorCriteria::Node(9), |_| true), Err(Objection::Unknown(9)));
+        assert_eq!(choose(&six, SuccessorCriteria::Node(6), |_| true), Err(Objection::NoVote(6)));
+        assert_eq!(choose(&six, SuccessorCriteria::Node(2), |id| id != 2), Err(Objection::Down(2)));
+        assert_eq!(
+            choose(&six, SuccessorCriteria::Node(2), |id| id == 2),
+            Err(Objection::NoQuorum)
+        );
+        assert_eq!(choose(&six, SuccessorCriteria::Node(2), |id| id <= 3), Ok(2));
     }
 
     #[test]
     fn only_a_stopping_controller_takes_a_drained_voter_and_only_if_a_quorum_remains() {
         let mut three = view(3, &[1, 2, 3], 3);
         node(&mut three, 2).draining = true;
-        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Ok(3));
+        assert_eq!(choose(&three, SuccessorCriteria::Survivor, |_| true), Ok(3));
         node(&mut three, 3).draining = true;
-        assert_eq!(choose(&three, Wanted::Any, |_| true), Err(Objection::NoSuccessor));
-        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Ok(2));
+        assert_eq!(choose(&three, SuccessorCriteria::Any, |_| true), Err(Objection::NoSuccessor));
+        assert_eq!(choose(&three, SuccessorCriteria::Survivor, |_| true), Ok(2));
         node(&mut three, 3).alive = false;
-        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Err(Objection::NoQuorum));
+        assert_eq!(choose(&three, SuccessorCriteria::Survivor, |_| true), Err(Objection::NoQuorum));
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! The choice is stored nowhere but in the membership. It lasts because the controller changes
 //! working voters only to spread them over the racks, and a move that would cause that is refused.
 
-use super::succession::{Succession, Wanted};
-use super::{Change, View, carry_out, swapped};
+use super::succession::{Succession, SuccessorCriteria};
+use super::{Change, View, commit_change, swapped};
 use crate::Error;
 use crate::controller::proposer::Proposer;
 use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
@@ -112,7 +112,7 @@ pub(crate) async fn serve(
     let is_own = order.from == proposer.node_id;
     // An only voter has no successor until its vote has moved.
     if is_own && voters.len() > 1 {
-        let successor = match succession.find(&view, Wanted::Any).await {
+        let successor = match succession.find(&view, SuccessorCriteria::Any).await {
             Ok(successor) => successor,
             Err(objection) => return refused(objection),
         };
@@ -124,13 +124,13 @@ pub(crate) async fn serve(
             };
         }
     }
-    if !is_dry_run && !carry_out(proposer, Change::Voters(voters)).await {
+    if !is_dry_run && !commit_change(proposer, Change::Voters(voters)).await {
         return Err(Error::Timeout(MEMBERSHIP_CHANGE_MS_MAX));
     }
     // If this fails, the controller tries again by itself, because it has no vote.
     if is_own
         && !is_dry_run
-        && let Ok(successor) = succession.find(&succession.view(), Wanted::Any).await
+        && let Ok(successor) = succession.find(&succession.view(), SuccessorCriteria::Any).await
     {
         succession.pass_to(successor).await;
     }

@@ -50,7 +50,10 @@ impl Rebalancer {
                 let setting = self.auto_setting(image.state());
                 let image = self.proposer.publisher.image();
                 let scan_racks = move || {
-                    healer.note_racks(image.state(), image.state().rebalances_on_join(setting));
+                    healer.note_racks(
+                        image.state(),
+                        image.state().rebalancing().starts_on_join(setting),
+                    );
                     healer
                 };
                 healer = spawn::blocking("rack survey", scan_racks).await.unwrap_or_default();

@@ -59,7 +59,8 @@ async fn old_disk(state_dir: &Path) -> MemoryDisk {
 /// Starts, migrates and stops. Returns the state, unless the power went before the snapshot.
 async fn migrated(disk: &MemoryDisk, state_dir: &Path) -> Option<State> {
     let handle = open(disk, state_dir, true).await.ok()?;
-    let is_done = handle.migrate().await.is_ok() && handle.take_snapshot().await.is_ok();
+    let is_done =
+        handle.migration().migrate().await.is_ok() && handle.take_snapshot().await.is_ok();
     let state = handle.image().state().clone();
     // After a power cut this fails, but the store's thread still lets go of its files.
     let _ = handle.shutdown().await;
@@ -73,22 +74,22 @@ async fn a_paused_leader_does_nothing_but_migrate() {
     let disk = old_disk(&state_dir).await;
 
     let handle = open(&disk, &state_dir, false).await.expect("starts");
-    assert!(handle.is_paused(), "the state is old, whatever the directory says");
+    assert!(handle.migration().is_paused(), "the state is old, whatever the directory says");
     assert_eq!(handle.status().controller, None);
     let call = wire::pack(&ControlCall::Quorum);
     handle.serve_control(&call).await.expect_err("it is no controller");
-    assert!(handle.leads_with_whole_log().await);
-    handle.migrate().await.expect("committed");
+    assert!(handle.migration().leads_with_whole_log().await);
+    handle.migration().migrate().await.expect("committed");
     assert_eq!(handle.image().state().metadata_version(), MetadataVersion::LATEST);
     handle.take_snapshot().await.expect("taken");
-    handle.resume();
+    handle.migration().resume();
     assert_eq!(handle.status().controller, Some(NodeId(1)));
     handle.serve_control(&call).await.expect("it is the controller");
     handle.shutdown().await.expect("stops");
     drop(handle);
 
     let handle = open(&disk, &state_dir, false).await.expect("starts");
-    assert!(!handle.is_paused());
+    assert!(!handle.migration().is_paused());
     handle.shutdown().await.expect("stops");
 }
 

@@ -2,10 +2,10 @@
 //! state is the one that a model of the commands gives, whatever became of the state store.
 
 use super::super::super::state::tests::{admission, registration};
-use super::super::super::state::{ChangeFencing, Delta, FencingChange, State, apply};
 use super::super::super::{Command, Response};
 use super::group::{Node, copy_dir, replace_dir, topic};
 use super::*;
+use crate::state::{ChangeFencing, Delta, FencingChange, State, apply};
 use purlin_base::types::BrokerEpoch;
 
 /// What to propose as number `step`: deletes among creations, so that order matters.

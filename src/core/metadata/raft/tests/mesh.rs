@@ -3,7 +3,7 @@
 use super::super::super::peers::{Peers, RaftCall, ResponseFuture};
 use super::super::super::{
     Admission, ControllerOptions, Error, Handle, MetadataOptions, NoPeers, RaftTiming,
-    SnapshotOptions, StartAs, start,
+    SnapshotOptions, StartAs, start, wire,
 };
 use super::super::store::Owner;
 use super::slow_disk::{Delay, SlowDisk};
@@ -11,7 +11,6 @@ use super::{CLUSTER, Dice};
 use crate::controller::ControlCall;
 use crate::messages::consensus::AppendRequest;
 use crate::state::{Command, features};
-use crate::wire;
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
 use purlin_base::env::clock::{Clock, ManualClock};
@@ -180,7 +179,7 @@ impl Side {
         if state.cut.contains(&(self.own, node)) || state.cut.contains(&(node, self.own)) {
             return Err(purlin_rpc::Error::Unknown { address, reason: "cut".to_owned() });
         }
-        handle.heard_from(&self.caller);
+        handle.note_address(&self.caller);
         let after_ms = state.one_way_ms;
         let mut before_ms = state.one_way_ms;
         if let Some(RaftCall::Snapshot(_)) = call {

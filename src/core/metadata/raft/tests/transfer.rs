@@ -3,8 +3,10 @@
 use super::mesh::{Group, wait};
 use super::*;
 use crate::controller::membership::succession::YIELD_PAUSE_MS;
-use crate::state::configs::{self, ConfigResource};
-use crate::state::{AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker};
+use crate::state::configs::ConfigResource;
+use crate::state::{
+    AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker, configs,
+};
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -20,7 +22,7 @@ async fn finalised(nodes: i32, voters: usize) -> Group {
 
 async fn order(group: &Group, through: NodeId, to: Option<NodeId>) -> ControllerOutcome {
     let member = group.node(through.0).handle();
-    member.move_controller(ControllerMove { to }, false).await.expect("answered")
+    member.handover().move_controller(ControllerMove { to }, false).await.expect("answered")
 }
 
 #[track_caller]
@@ -39,7 +41,7 @@ async fn drain(group: &Group, id: NodeId) {
     let command = Command::AlterConfigs(AlterConfigs { resources, validate_only: false });
     let member = group.node(id.0).handle();
     member.propose(command).await.expect("committed");
-    assert!(member.image().state().is_draining(id));
+    assert!(member.image().state().broker_flags(id).is_draining());
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,8 +50,9 @@ async fn the_role_moves_within_a_lease_and_no_broker_is_fenced() {
     let [from, other, to] = group.roles().await;
     let member = group.node(other.0).handle();
     let entries = member.image().applied_count();
-    let rehearsed = member.move_controller(ControllerMove { to: Some(to) }, true).await;
-    assert_eq!(rehearsed.expect("answered"), ControllerOutcome::Moved { from, to });
+    let dry_run_result =
+        member.handover().move_controller(ControllerMove { to: Some(to) }, true).await;
+    assert_eq!(dry_run_result.expect("answered"), ControllerOutcome::Moved { from, to });
     assert_eq!(order(&group, other, Some(from)).await, ControllerOutcome::Unchanged(from));
 
     let began = Instant::now();
@@ -93,7 +96,7 @@ async fn the_role_stays_until_the_upgrade_is_finalised() {
     let [leader, follower, _] = group.roles().await;
     let before = term(&group, leader);
     assert_failed(&order(&group, follower, None).await, "purlin cluster upgrade finalize");
-    group.node(leader.0).handle().resign().await;
+    group.node(leader.0).handle().handover().resign().await;
     sleep(Duration::from_secs(2)).await;
     assert_eq!(term(&group, leader), before);
     group.stop().await;
@@ -164,7 +167,8 @@ async fn the_controllers_vote_moves_and_so_does_an_only_voters() {
         let from = group.controller().await;
         let member = group.node(from.0).handle();
         let to = member.status().learners[0];
-        let outcome = member.move_vote(VoteMove { from, to }, false).await.expect("answered");
+        let outcome =
+            member.handover().move_vote(VoteMove { from, to }, false).await.expect("answered");
         let MoveOutcome::Moved(after) = outcome else { panic!("{outcome:?}") };
         assert!(after.len() == voters && after.contains(&to) && !after.contains(&from));
         assert!(after.contains(&group.controller().await));
@@ -178,11 +182,11 @@ async fn a_controller_hands_over_before_it_stops() {
     let mut group = finalised(3, 3).await;
     let [leader, follower, _] = group.roles().await;
     let before = term(&group, leader);
-    group.node(follower.0).handle().resign().await;
+    group.node(follower.0).handle().handover().resign().await;
     assert_eq!(term(&group, leader), before);
 
     let began = Instant::now();
-    group.node(leader.0).handle().resign().await;
+    group.node(leader.0).handle().handover().resign().await;
     let mesh = group.mesh.clone();
     group.node_mut(leader).halt(&mesh, true).await;
     group.commit(follower).await;

@@ -4,7 +4,8 @@
 //! send clients to the original.
 
 use super::super::{Broker, Delta, Endpoint, State};
-use super::{ConfigResource, change};
+use super::ConfigResource;
+use super::store::store;
 use core::net::{IpAddr, Ipv6Addr};
 use purlin_base::types::NodeId;
 use purlin_settings::broker::names::ADVERTISED_LISTENERS as CONFIG;
@@ -85,6 +86,6 @@ pub(in crate::state) fn reset(state: &mut State, node: NodeId, delta: &mut Delta
     let resource = ConfigResource::Broker(node);
     let mut configs = state.configs(&resource).cloned().unwrap_or_default();
     if configs.remove(CONFIG).is_some() {
-        change::store(state, &resource, configs, delta);
+        store(state, &resource, configs, delta);
     }
 }

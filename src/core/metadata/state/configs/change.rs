@@ -6,10 +6,11 @@
 use super::super::command::{AlterConfigs, ConfigChange, ConfigOp, ConfigOpKind};
 use super::super::delta::Delta;
 use super::super::migration::{self, OldRule};
-use super::super::model::{ConfigMap, State};
-use super::super::response::{Refusal, RefusalKind};
-use super::super::validated::{ConfigUpdate, conflict};
+use super::super::response::{Refusal, RefusalKind, conflict};
+use super::resource::ConfigMap;
+use super::store::store;
 use super::{ConfigResource, defaults, effects, protection, tier};
+use crate::state::model::State;
 use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::restore::HIDDEN_CONFIGS;
@@ -20,8 +21,8 @@ use purlin_settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTI
 use purlin_settings::{
     ChangeOutcome, ConfigKind, Dynamic, Listed, Only, Owner, Setting, address_limits,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// Changes configs, resource by resource. A resource that is refused keeps all its configs.
 pub(in crate::state) fn alter(
@@ -56,7 +57,12 @@ pub(in crate::state) fn alter(
             }
         }));
     }
-    effects::carry_out(&before, state, command.resources.iter().map(|item| &item.resource), delta);
+    effects::apply_to_partitions(
+        &before,
+        state,
+        command.resources.iter().map(|item| &item.resource),
+        delta,
+    );
     results
 }
 
@@ -77,26 +83,13 @@ pub(in crate::state) fn set(
         Ok(())
     };
     let results = updates.iter().map(set_one).collect();
-    effects::carry_out(&previous, state, updates.iter().map(|update| &update.resource), delta);
+    effects::apply_to_partitions(
+        &previous,
+        state,
+        updates.iter().map(|update| &update.resource),
+        delta,
+    );
     results
-}
-
-pub(in crate::state) fn store(
-    state: &mut State,
-    resource: &ConfigResource,
-    configs: ConfigMap,
-    delta: &mut Delta,
-) {
-    let before = state.configs(resource);
-    if before.map_or(configs.is_empty(), |before| *before == configs) {
-        return;
-    }
-    delta.configs.insert(resource.clone());
-    if configs.is_empty() {
-        state.configs.remove_mut(resource);
-    } else {
-        state.configs.insert_mut(resource.clone(), Arc::new(configs));
-    }
 }
 
 fn altered(
@@ -387,6 +380,14 @@ impl State {
             changed(self, &ConfigResource::Topic(name), &ConfigMap::new(), &change).is_ok()
         })
     }
+}
+
+/// A compare-and-set of all configs of one resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConfigUpdate {
+    pub(in crate::state) resource: ConfigResource,
+    pub(in crate::state) before: ConfigMap,
+    pub(in crate::state) after: ConfigMap,
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //! A node with either condition leads, and gets new replicas, only where no other can. A slow one
 //! also stays out of the ISRs that do not need it.
 
-use super::super::{Command, State};
-use super::{ConfigResource, defaults};
+use super::ConfigResource;
+use crate::state::State;
 use purlin_base::types::NodeId;
 use purlin_settings::broker::PUBLISHED_CONDITION;
 
@@ -17,7 +17,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Slow => "slow",
             Self::Failed => "failed",
@@ -39,10 +39,5 @@ impl Condition {
         let alike =
             || state.brokers().filter(|broker| found.is_published(state, broker.id)).count();
         (found == Self::Failed || 2 * alike() <= state.broker_count()).then_some(found)
-    }
-
-    /// The command that publishes a node's condition, unless the metadata has it.
-    pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
-        defaults::publish(state, node, vec![(PUBLISHED_CONDITION.name, condition.map(Self::name))])
     }
 }

@@ -5,8 +5,9 @@
 //! never undoes what an operator has set since.
 
 use super::super::command::Command;
-use super::super::model::{ConfigMap, State};
+use super::resource::ConfigMap;
 use super::{ConfigResource, defaults};
+use crate::state::model::State;
 
 /// The command that brings the cluster from a node's `earlier` declaration to its present one. A
 /// new node has no earlier one, and sets only what the cluster lacks.
@@ -14,9 +15,9 @@ pub fn change(state: &State, earlier: Option<&ConfigMap>, declared: &ConfigMap) 
     let in_force = |key: &str| state.configs(&ConfigResource::BrokerDefault)?.get(key);
     let mut values = Vec::new();
     for (key, value) in declared {
-        let is_news =
+        let is_changed =
             earlier.map_or(in_force(key).is_none(), |earlier| earlier.get(key) != Some(value));
-        if is_news && in_force(key) != Some(value) {
+        if is_changed && in_force(key) != Some(value) {
             values.push((key.as_str(), Some(value.as_str())));
         }
     }

@@ -8,13 +8,15 @@
 use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
 };
-use super::super::model::{ConfigMap, State};
+use super::condition::Condition;
 use super::effective::{ConfigLayers, StaticConfigs};
+use super::resource::ConfigMap;
 use super::{ConfigResource, remote_url};
+use crate::state::model::State;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
-use purlin_settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
+use purlin_settings::broker::{PUBLISHED_CONDITION, PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
 use purlin_settings::{Key, Listed, Only, ReadOnly, Safer, Setting};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -341,6 +343,13 @@ fn has_policy(list: &str, policy: &str) -> bool {
 fn policies(is_included: impl Fn(&str) -> bool) -> String {
     let included = ["compact", "delete"].into_iter().filter(|policy| is_included(policy));
     included.collect::<Vec<_>>().join(",")
+}
+
+impl Condition {
+    /// The command that publishes a node's condition, unless the metadata has it.
+    pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
+        publish(state, node, vec![(PUBLISHED_CONDITION.name, condition.map(Self::name))])
+    }
 }
 
 #[cfg(test)]

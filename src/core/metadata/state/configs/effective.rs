@@ -6,7 +6,7 @@
 
 use super::super::election::insync_min_of;
 use super::super::migration;
-use super::super::model::ConfigMap;
+use super::resource::ConfigMap;
 use crate::limits;
 use core::net::IpAddr;
 use purlin_base::ordered::SortDyn as _;

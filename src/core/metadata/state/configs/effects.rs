@@ -4,11 +4,12 @@
 
 use super::super::delta::Delta;
 use super::super::election::{BrokerStatuses, insync_min};
-use super::super::model::{ConfigMap, Partition, State, Topic};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::sweep::{self, shared_config, shared_config_of};
 use super::ConfigResource;
 use super::condition::Condition;
+use super::resource::ConfigMap;
+use crate::state::model::{Partition, State, Topic};
 use purlin_base::types::NodeId;
 
 /// Holds the elections that follow from configs that changed since `before`.
@@ -22,7 +23,7 @@ use purlin_base::types::NodeId;
 ///   leads it leaves the ELR now. (Where nobody leads the change is refused: [`check_caching`].)
 ///   Running replicas sync at once.
 /// - `purlin.drain` moves leaderships away, and so does a [`Condition`].
-pub(super) fn carry_out<'a>(
+pub(super) fn apply_to_partitions<'a>(
     before: &State,
     state: &mut State,
     changed: impl Iterator<Item = &'a ConfigResource>,
@@ -43,7 +44,8 @@ pub(super) fn carry_out<'a>(
                 topics.iter().for_each(|topic| topic_changed(before, state, topic, delta));
             }
             ConfigResource::Broker(id) => {
-                drain |= before.is_draining(*id) != state.is_draining(*id);
+                drain |=
+                    before.broker_flags(*id).is_draining() != state.broker_flags(*id).is_draining();
                 drain |= state.brokers().any(|broker| {
                     Condition::of(before, broker.id) != Condition::of(state, broker.id)
                 });

@@ -5,7 +5,7 @@
 
 use super::super::{ConfigMap, State};
 use super::ConfigLayers;
-use super::named::Named;
+use super::resource::Named;
 use purlin_settings::{GROUP, Group, Key, Setting, Source};
 use std::borrow::Cow;
 

@@ -3,30 +3,24 @@
 //! These resources exist only through their configs: a name is valid whether or not a group uses
 //! it. [`validate`] runs before proposing; `set` checks only for conflicts and capacity.
 
+pub use super::resource::Named;
+
 use super::super::command::ConfigChange;
-use super::super::model::{ConfigMap, State};
-use super::super::response::{Refusal, RefusalKind};
-use super::super::validated::conflict;
+use super::super::response::{Refusal, RefusalKind, conflict};
 use super::effective::ConfigLayers;
 use super::group_layers::GroupLayers;
+use super::resource::ConfigMap;
 use super::{change, share};
 use crate::limits::GROUP_NAME_BYTES_MAX;
+use crate::state::model::State;
 use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
-use purlin_settings::{ConfigKind, Listed, Setting, group};
+use purlin_settings::{ConfigKind, group};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::sync::Arc;
 
 /// The most named resources that may have configs. Applying an entry checks it, so it must never
 /// change.
 pub const RESOURCES_MAX: usize = 10_000;
-
-/// A resource that is neither a topic nor a broker. The order of variants is the stored format.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Named {
-    Group(String),
-    ClientMetrics(String),
-}
 
 /// A compare-and-set of all configs of one resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,58 +45,6 @@ impl NamedUpdate {
     pub fn set_author(&mut self, author: Option<String>) {
         self.after.remove(share::DEAD_LETTER_AUTHOR);
         self.after.extend(author.map(|author| (share::DEAD_LETTER_AUTHOR.to_owned(), author)));
-    }
-}
-
-impl Named {
-    pub fn name(&self) -> &str {
-        let (Self::Group(name) | Self::ClientMetrics(name)) = self;
-        name
-    }
-
-    /// The configs to list, given those that are set.
-    pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static Setting> {
-        let (listed, mut internal): (Vec<&Setting>, _) =
-            self.rows().iter().partition(|row| row.listed == Listed::Always);
-        internal.retain(|row| set.contains_key(row.name()));
-        listed.into_iter().chain(internal)
-    }
-
-    /// The key of its record in snapshots and in the state store.
-    pub(in crate::state) fn key(&self) -> Vec<u8> {
-        let kind = u8::from(matches!(self, Self::ClientMetrics(_)));
-        [&[b'g', kind], self.name().as_bytes()].concat()
-    }
-
-    /// Reads a [`Self::key`] without its first byte.
-    pub(in crate::state) fn from_key(key: &[u8]) -> Option<Self> {
-        let (kind, name) = key.split_first()?;
-        let name = std::str::from_utf8(name).ok()?.to_owned();
-        match kind {
-            0 => Some(Self::Group(name)),
-            1 => Some(Self::ClientMetrics(name)),
-            _ => None,
-        }
-    }
-
-    fn rows(&self) -> &'static [Setting] {
-        match self {
-            Self::Group(_) => purlin_settings::GROUP,
-            Self::ClientMetrics(_) => group::CLIENT_METRICS,
-        }
-    }
-
-    fn definition(&self, name: &str) -> Option<&'static Setting> {
-        purlin_settings::find(self.rows(), name)
-    }
-}
-
-impl fmt::Display for Named {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Group(name) => write!(f, "group {name:?}"),
-            Self::ClientMetrics(name) => write!(f, "client metrics subscription {name:?}"),
-        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! `purlin.deletion.protection`: a topic that refuses whatever would destroy its records.
 
 use super::super::delta::Delta;
-use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
+use super::resource::ConfigMap;
 use super::{ConfigResource, defaults};
+use crate::state::model::State;
 use purlin_admin_api::losses::{self, Loss, Values};
 use purlin_admin_api::risks::protection_refusal;
 use purlin_base::types::TopicName;

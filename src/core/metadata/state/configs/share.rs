@@ -1,9 +1,10 @@
 //! The effective settings of a share group, and the checks of its configs.
 
-use super::super::model::{ConfigMap, State};
 use super::ConfigResource;
 use super::effective::ConfigLayers;
 use super::group_layers::GroupLayers;
+use super::resource::ConfigMap;
+use crate::state::model::State;
 use jiff::fmt::temporal::SpanParser;
 use purlin_base::types::TopicName;
 use purlin_settings::Only;

@@ -5,7 +5,7 @@
 //! configs are set for a topic or for the whole cluster, never for one broker (KIP-966), and a
 //! process's static settings do not count.
 
-use super::super::model::ConfigMap;
+use super::resource::ConfigMap;
 use purlin_settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
 use purlin_settings::{Owner, Setting, Source, Topic};
 use std::borrow::Cow;

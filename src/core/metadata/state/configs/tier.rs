@@ -1,11 +1,11 @@
 //! The configs of tiered storage, and Kafka's rules between them (KIP-405, KIP-950, KIP-1241).
 
-use super::super::capacity::INTERNAL_TOPICS;
 use super::super::migration::OldRule;
-use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
+use super::resource::ConfigMap;
 use super::{ConfigResource, defaults, remote_url};
+use crate::state::model::{INTERNAL_TOPICS, State};
 use purlin_base::types::TopicName;
 use purlin_base::types::point::PIPELINES_TOPIC;
 use purlin_base::types::restore::RESTORE_CONFIG;

@@ -6,15 +6,10 @@
 //! Invariant: such an entry takes a partition from an active leader with working storage only if
 //! its approved transfers name that leader epoch and that successor.
 
-use super::super::election::Election;
-use super::super::proposal::Proposal;
-use super::super::{Delta, Partition, Refusal, RefusalKind, Response, State};
-use super::Transfer;
-use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use crate::state::Partition;
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// The transfers that an entry may make. It is stored in the Raft log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,19 +27,6 @@ impl ApprovedTransfers {
     pub fn allows(&self, transfer: &Transfer) -> bool {
         self.0.contains(transfer)
     }
-
-    pub(in crate::state) fn apply(
-        self,
-        proposal: Proposal,
-        state: &mut State,
-        index: u64,
-        delta: &mut Delta,
-    ) -> Response {
-        state.approved_transfers = (!Mutant::ClearanceIgnored.is_active()).then(|| Arc::new(self));
-        let response = proposal.apply(state, index, delta);
-        state.approved_transfers = None;
-        response
-    }
 }
 
 impl FromIterator<Transfer> for ApprovedTransfers {
@@ -55,60 +37,30 @@ impl FromIterator<Transfer> for ApprovedTransfers {
     }
 }
 
-impl Election<'_> {
-    /// The election of one partition, which an approved transfer may name.
-    pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
-        Self { partition_id: Some((topic_id, partition)), ..*self }
-    }
+/// A leadership that is about to end. It travels in a control call, so the order of fields is a
+/// format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The present leader.
+    pub leader: NodeId,
+    /// The topic.
+    pub topic_id: TopicId,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// The epoch that ends.
+    pub leader_epoch: LeaderEpoch,
+    /// The replica that needs the leader's whole log.
+    pub successor: NodeId,
+}
 
-    /// The replica that must lead after this change, whatever the other rules prefer.
-    pub(in crate::state) fn required_leader(
-        &self,
-        partition: &Partition,
-        before: &Partition,
-        excluded: &[NodeId],
-    ) -> Option<NodeId> {
-        let incumbent = self.incumbent(partition, before)?;
-        if let Some(chosen) = partition.leader.filter(|id| self.is_cleared(before, *id)) {
-            return Some(chosen);
-        }
-        let mut free = partition.clone();
-        self.settle_under(None, &mut free, before, excluded);
-        let is_allowed = |id| id == incumbent || self.is_cleared(before, id);
-        (!free.leader.is_some_and(is_allowed)).then_some(incumbent)
-    }
-
-    /// Refuses an item of a command that needs `successor` to lead, if the leader must stay.
-    pub(in crate::state) fn check_successor(
-        &self,
-        before: &Partition,
-        successor: Option<NodeId>,
-        kind: RefusalKind,
-    ) -> Result<(), Refusal> {
-        match self.incumbent(before, before).zip(successor) {
-            Some((leader, next)) if leader != next && !self.is_cleared(before, next) => {
-                let message = format!(
-                    "broker {leader} still leads, because broker {next} is not known to have its \
-                     newest records; try again when it has caught up"
-                );
-                Err(Refusal::new(kind, message))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// The current leader, if it can go on leading and the entry carries approved transfers.
-    fn incumbent(&self, partition: &Partition, before: &Partition) -> Option<NodeId> {
-        self.statuses.approved_transfers.as_ref()?;
-        before.leader.filter(|id| self.statuses.is_active(*id) && !partition.offline.contains(id))
-    }
-
-    fn is_cleared(&self, before: &Partition, successor: NodeId) -> bool {
-        let transfer =
-            self.partition_id.and_then(|(id, at)| Transfer::of(id, at, before, successor));
-        let approved_transfers = self.statuses.approved_transfers.as_ref();
-        approved_transfers
-            .zip(transfer)
-            .is_some_and(|(approved_transfers, transfer)| approved_transfers.allows(&transfer))
+impl Transfer {
+    pub(super) fn of(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        now: &Partition,
+        successor: NodeId,
+    ) -> Option<Self> {
+        let leader = now.leader.filter(|leader| *leader != successor)?;
+        Some(Self { leader, topic_id, partition, leader_epoch: now.leader_epoch, successor })
     }
 }

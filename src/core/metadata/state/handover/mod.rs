@@ -7,51 +7,24 @@
 //! the leaders. So no command needs a rule of its own, and one that moves a leader only as a side
 //! effect is covered too.
 //!
-//! `preparation` decides the calls to those leaders, and `approved_transfers` keeps the leaders
-//! whose successors are not ready. `stop` is the sequence of a controlled shutdown.
+//! `preparation` decides the calls to those leaders, and `approved_transfers` lists the successors
+//! that are ready. `incumbent` keeps the other leaders. `stop` is the sequence of a controlled
+//! shutdown.
 
 mod approved_transfers;
+mod incumbent;
 pub mod preparation;
 pub mod stop;
 
-pub use approved_transfers::ApprovedTransfers;
+pub use approved_transfers::{ApprovedTransfers, Transfer};
 pub use stop::towards;
 
 use super::election::BrokerStatuses;
 use super::links::LeaderMove;
 use super::proposal::{Extension, Proposal};
-use super::{Command, Delta, Partition, Response, State, TopicChange, sweep};
+use super::{Command, Delta, Response, State, TopicChange, sweep};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
-use serde::{Deserialize, Serialize};
-
-/// A leadership that is about to end. It travels in a control call, so the order of fields is a
-/// format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Transfer {
-    /// The present leader.
-    pub leader: NodeId,
-    /// The topic.
-    pub topic_id: TopicId,
-    /// Its partition.
-    pub partition: PartitionIndex,
-    /// The epoch that ends.
-    pub leader_epoch: LeaderEpoch,
-    /// The replica that needs the leader's whole log.
-    pub successor: NodeId,
-}
-
-impl Transfer {
-    fn of(
-        topic_id: TopicId,
-        partition: PartitionIndex,
-        now: &Partition,
-        successor: NodeId,
-    ) -> Option<Self> {
-        let leader = now.leader.filter(|leader| *leader != successor)?;
-        Some(Self { leader, topic_id, partition, leader_epoch: now.leader_epoch, successor })
-    }
-}
+use purlin_base::types::NodeId;
 
 /// The leaderships that pass from a running node to another between two states.
 #[must_use]
@@ -72,7 +45,7 @@ pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> 
 
 /// The transfers that a change would make if every successor were ready.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Due {
+pub struct DueTransfers {
     /// The transfers that happen only if they are drained.
     pub optional: Vec<Transfer>,
     /// The transfers of stopping leaders, which happen even if they are not drained.
@@ -138,16 +111,16 @@ impl PlannedChange {
     /// The transfers that this change would make at `index`, found by a dry run. A failover has
     /// none, because a failed leader cannot drain.
     #[must_use]
-    pub fn rehearse(&self, state: &State, index: u64) -> Due {
+    pub fn dry_run(&self, state: &State, index: u64) -> DueTransfers {
         if !self.0.may_transfer() || !state.hands_over() {
-            return Due::default();
+            return DueTransfers::default();
         }
         let mut after = state.clone();
         let mut delta = Delta::default();
         self.0.clone().apply(&mut after, index, &mut delta);
         let can_stay = |transfer: &Transfer| after.is_active(transfer.leader);
         let (optional, forced) = transfers(state, &after, &delta).into_iter().partition(can_stay);
-        Due { optional, forced }
+        DueTransfers { optional, forced }
     }
 
     /// Applies the entry that the controller writes for this change.

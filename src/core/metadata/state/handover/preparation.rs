@@ -9,7 +9,7 @@
 //! other's writes. A forced transfer starts at `Draining`, and happens even if it is given up.
 
 use super::super::State;
-use super::{ApprovedTransfers, Due, Transfer};
+use super::{ApprovedTransfers, DueTransfers, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::mutant::Mutant;
@@ -27,7 +27,7 @@ pub const EVIDENCE_MS: u64 = 10_000;
 
 /// The request that a leader gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Question {
+pub enum HandoverRequest {
     /// The leader reports whether the successor is close, and goes on taking writes.
     Approach,
     /// The leader seals its log, and reports whether the successor has reached the seal.
@@ -49,11 +49,11 @@ pub enum Readiness {
 
 /// One call to one leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Inquiry {
+pub struct LeaderCall {
     /// The node to call.
     pub leader: NodeId,
     /// The request.
-    pub question: Question,
+    pub request: HandoverRequest,
     /// The transfers that the request is about.
     pub transfers: Vec<Transfer>,
 }
@@ -61,8 +61,8 @@ pub struct Inquiry {
 /// What the caller does next.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Next {
-    /// Make these calls, report the responses, and rehearse the change again.
-    Query(Vec<Inquiry>),
+    /// Make these calls, report the responses, and repeat the dry run.
+    Query(Vec<LeaderCall>),
     /// Write the change with these approved transfers.
     Write(ApprovedTransfers),
 }
@@ -70,7 +70,7 @@ pub enum Next {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Stage {
     Approaching,
-    Draining { heard_ms: u64 },
+    Draining { responded_ms: u64 },
     Drained { at_ms: u64 },
     GivenUp,
 }
@@ -107,9 +107,9 @@ impl Preparation {
     }
 
     /// Decides the next step, given the transfers that the change would make in `state`.
-    pub fn next(&mut self, now_ms: u64, state: &State, due: &Due) -> Next {
+    pub fn next(&mut self, now_ms: u64, state: &State, due: &DueTransfers) -> Next {
         let waited_ms = now_ms.saturating_sub(*self.began_ms.get_or_insert(now_ms));
-        let draining = Stage::Draining { heard_ms: now_ms };
+        let draining = Stage::Draining { responded_ms: now_ms };
         let first =
             if Mutant::SealedWhileBehind.is_active() { draining } else { Stage::Approaching };
         for transfer in &due.optional {
@@ -130,14 +130,14 @@ impl Preparation {
         let approaching = optional.clone().filter(|transfer| {
             self.stages.get(*transfer) == Some(&Stage::Approaching) && waited_ms < APPROACH_MS
         });
-        let calls = inquiries(Question::Approach, approaching);
+        let calls = leader_calls(HandoverRequest::Approach, approaching);
         if !calls.is_empty() {
             return Next::Query(calls);
         }
         let sealed_for_ms = now_ms.saturating_sub(*self.sealed_ms.get_or_insert(now_ms));
         let is_awaited = |transfer: &Transfer, ms_max: u64| match self.stages.get(transfer) {
-            Some(Stage::Draining { heard_ms }) => {
-                sealed_for_ms < ms_max && now_ms.saturating_sub(*heard_ms) < FORCED_MS
+            Some(Stage::Draining { responded_ms }) => {
+                sealed_for_ms < ms_max && now_ms.saturating_sub(*responded_ms) < FORCED_MS
             }
             _ => false,
         };
@@ -145,34 +145,34 @@ impl Preparation {
         let forced = due.forced.iter().filter(can_drain);
         let forced = forced.filter(|transfer| is_awaited(transfer, self.forced_ms_max));
         let collector = due.forced.first().and_then(|transfer| state.broker(transfer.successor));
-        let question = match collector.filter(|_| self.is_collecting) {
-            Some(collector) => Question::Collect(collector.epoch),
-            None => Question::Drain,
+        let request = match collector.filter(|_| self.is_collecting) {
+            Some(collector) => HandoverRequest::Collect(collector.epoch),
+            None => HandoverRequest::Drain,
         };
-        let calls = inquiries(question, optional.chain(forced));
+        let calls = leader_calls(request, optional.chain(forced));
         if !calls.is_empty() {
             return Next::Query(calls);
         }
-        let is_cleared = |transfer: &&Transfer| match self.stages.get(*transfer) {
+        let is_approved = |transfer: &&Transfer| match self.stages.get(*transfer) {
             Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,
             _ => Mutant::TimeoutMovesLeader.is_active(),
         };
-        Next::Write(due.optional.iter().filter(is_cleared).copied().collect())
+        Next::Write(due.optional.iter().filter(is_approved).copied().collect())
     }
 
     /// Records a leader's response. The caller does not report a call that got none.
-    pub fn heard(
+    pub fn record_response(
         &mut self,
         now_ms: u64,
-        question: Question,
+        request: HandoverRequest,
         transfer: Transfer,
         response: Readiness,
     ) {
-        let stage = match (question, response) {
+        let stage = match (request, response) {
             (_, Readiness::Unready) => Stage::GivenUp,
-            (Question::Approach, Readiness::Pending) => Stage::Approaching,
-            (Question::Approach, Readiness::Ready) | (_, Readiness::Pending) => {
-                Stage::Draining { heard_ms: now_ms }
+            (HandoverRequest::Approach, Readiness::Pending) => Stage::Approaching,
+            (HandoverRequest::Approach, Readiness::Ready) | (_, Readiness::Pending) => {
+                Stage::Draining { responded_ms: now_ms }
             }
             (_, Readiness::Ready) => Stage::Drained { at_ms: now_ms },
         };
@@ -188,16 +188,16 @@ impl Preparation {
     }
 }
 
-fn inquiries<'a>(
-    question: Question,
+fn leader_calls<'a>(
+    request: HandoverRequest,
     transfers: impl Iterator<Item = &'a Transfer>,
-) -> Vec<Inquiry> {
+) -> Vec<LeaderCall> {
     let mut transfers: Vec<Transfer> = transfers.copied().collect();
     transfers.sort_dyn();
     let by_leader = transfers.chunk_by(|one, other| one.leader == other.leader);
     let batches = by_leader.flat_map(|of_leader| of_leader.chunks(BATCH_PARTITIONS_MAX));
-    let inquiry = |batch: &[Transfer]| {
-        Some(Inquiry { leader: batch.first()?.leader, question, transfers: batch.to_vec() })
+    let leader_call = |batch: &[Transfer]| {
+        Some(LeaderCall { leader: batch.first()?.leader, request, transfers: batch.to_vec() })
     };
-    batches.filter_map(inquiry).collect()
+    batches.filter_map(leader_call).collect()
 }

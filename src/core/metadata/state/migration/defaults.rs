@@ -4,9 +4,10 @@
 //! `Feature::UniformDefaults` on, every cluster has all of them. Until then, the code reads these
 //! settings with `given`, and takes the table's default only if the cluster has the flag.
 
-use super::super::configs::ConfigResource;
 use super::super::{Delta, State};
-use super::OldRule;
+use super::{OldRule, kept};
+use crate::state::configs::ConfigResource;
+use purlin_base::types::version::Feature;
 use purlin_settings::broker::names;
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ impl State {
 }
 
 /// Gives a cluster without nodes the defaults of its version.
-pub(super) fn note_founded(state: &mut State) {
+fn note_founded(state: &mut State) {
     let old_rules = state.old_rules();
     Arc::make_mut(&mut state.rebalancing).auto_by_default |=
         !old_rules.has(OldRule::FoundedWithoutRebalancing);
@@ -42,11 +43,22 @@ pub(super) fn note_founded(state: &mut State) {
 }
 
 /// Gives an upgraded cluster the defaults of a new one.
-pub(super) fn unify(state: &mut State, delta: &mut Delta) {
+fn unify(state: &mut State, delta: &mut Delta) {
     // A cluster that has the newest flag has the others too.
     if !state.has_defaults_of_version_11 {
         note_founded(state);
         // Nodes read their settings again when the brokers' configs change.
         delta.configs.insert(ConfigResource::BrokerDefault);
+    }
+}
+
+/// Applies what follows from a new metadata version. Call it after the version changed.
+pub(in crate::state) fn note_finalized(state: &mut State, delta: &mut Delta) {
+    // Only `node init` sets the version before any node is admitted.
+    if state.nodes.is_empty() {
+        note_founded(state);
+    } else if state.metadata_version().supports(Feature::UniformDefaults) {
+        kept::store(state, delta);
+        unify(state, delta);
     }
 }

@@ -7,8 +7,8 @@
 //! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the stored
 //! configs, which yield to them until a user sets or deletes such a config by name.
 
-use super::super::configs::{self, ConfigResource};
-use super::super::{ConfigChange, ConfigMap, Delta, State};
+use crate::state::configs::ConfigResource;
+use crate::state::{ConfigChange, ConfigMap, Delta, State, configs};
 use purlin_settings::Owner;
 use purlin_settings::broker::{KEPT_SETTINGS, names};
 use std::fmt;

@@ -18,13 +18,14 @@ mod kept;
 mod old_keys;
 mod old_rules;
 
+pub(super) use defaults::note_finalized;
 pub use kept::{Kept, kept_values};
 pub(super) use kept::{note_chosen, outlasts_replacement, yields};
 pub(super) use old_rules::OldRule;
 
 use super::proposal::{Extension, Proposal};
 use super::{Delta, State};
-use purlin_base::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 
 // The entry is replayed for good, so these do not follow `PREVIOUS` and `LATEST`. A release that
 // migrates further needs an entry of its own.
@@ -45,17 +46,6 @@ pub(super) fn apply(state: &mut State, delta: &mut Delta) {
         state.features.insert_mut(FEATURE_NAME.to_owned(), MIGRATES_TO.level());
         delta.features = true;
         note_finalized(state, delta);
-    }
-}
-
-/// Applies what follows from a new metadata version. Call it after the version changed.
-pub(super) fn note_finalized(state: &mut State, delta: &mut Delta) {
-    // Only `node init` sets the version before any node is admitted.
-    if state.nodes.is_empty() {
-        defaults::note_founded(state);
-    } else if state.metadata_version().supports(Feature::UniformDefaults) {
-        kept::store(state, delta);
-        defaults::unify(state, delta);
     }
 }
 

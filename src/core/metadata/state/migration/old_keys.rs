@@ -3,7 +3,7 @@
 //! A command that reached the log unvalidated is validated whenever it is replayed. It must then be
 //! refused for every key that its release refused. These tables never change.
 
-use super::super::configs::ConfigResource;
+use crate::state::configs::ConfigResource;
 use purlin_base::types::version::MetadataVersion;
 use purlin_settings::broker::names as broker;
 use purlin_settings::topic::names as topic;

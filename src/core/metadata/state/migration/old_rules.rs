@@ -3,9 +3,9 @@
 //! The state store is only a cache, so a node may replay its log from the first entry at any time.
 //! These rules therefore stay for good, and `tests/system/upgrade/replay` pins both sides of each.
 
-use super::super::configs::ConfigResource;
 use super::super::{Refusal, RefusalKind, State};
 use super::old_keys;
+use crate::state::configs::ConfigResource;
 use purlin_base::types::version::MetadataVersion;
 
 /// A way in which entries of old versions apply differently.

@@ -1,12 +1,13 @@
 //! The entry, and each default before and after it.
 
 use super::super::command::{AlterConfigs, ConfigAlteration, ConfigChange};
-use super::super::configs::{ConfigResource, StaticConfigs, defaults::layers, tier};
 use super::super::proposal::{Extension, Proposal};
 use super::super::rebalance::Disk;
 use super::super::tests::{Script, versions::founded};
 use super::super::{Command, Delta, State, access, codec, features};
 use super::{entry, kept_values};
+use crate::state::configs::defaults::layers;
+use crate::state::configs::{ConfigResource, StaticConfigs, tier};
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_security::access::{Acl, Change};
@@ -56,7 +57,7 @@ fn turned_on(state: &State, own: &[(&str, &str)]) -> Vec<&'static str> {
     script.by_hand("assigned", &[&[1]], &[]);
     let topic = script.state.topic_by_name("assigned").expect("created");
     let all = [
-        ("rebalancing", state.rebalances_on_join(REBALANCE_AUTO_ENABLE.given(&layers))),
+        ("rebalancing", state.rebalancing().starts_on_join(REBALANCE_AUTO_ENABLE.given(&layers))),
         ("replacing", state.may_replace(NODE, timeout)),
         ("shedding", disk(REBALANCE_DISK_THRESHOLD_PERCENT.given(&layers)) != disk(Some(-1))),
         ("grace", tier::settings(state, &layers).grace_ms > 0),

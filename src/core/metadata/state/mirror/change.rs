@@ -3,7 +3,7 @@
 
 use super::truncation::truncated;
 use super::{
-    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, PartitionId, Phase, Settings, Sheet,
+    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, PartitionId, Phase, Settings,
 };
 use crate::state::configs::named::{self, NamedUpdate};
 use crate::state::migration::OldRule;
@@ -91,7 +91,7 @@ pub enum Step {
     /// A topic, and the id that its source has got meanwhile.
     Identify(Vec<(TopicId, TopicId)>),
     /// Sets or removes the notes of these items.
-    Note(Sheet, Vec<(String, Option<String>)>),
+    Note(NoteKind, Vec<(String, Option<String>)>),
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
@@ -131,7 +131,7 @@ impl Edit<'_> {
             Step::Identify(rows) => self.identify(rows),
             Step::Configure(settings) => self.mirror()?.settings = settings,
             Step::Pause => self.mirror()?.is_paused = true,
-            Step::Note(sheet, rows) => self.state.mirrors.note(self.name, sheet, rows),
+            Step::Note(note_kind, rows) => self.state.mirrors.note(self.name, note_kind, rows),
             Step::Resume => self.resume()?,
             Step::Delete => self.delete()?,
             Step::Link(origins, now) => {
@@ -500,7 +500,7 @@ impl Edit<'_> {
         let notes = Vec::from_iter(changes.iter().filter_map(note));
         changes.into_iter().try_for_each(|change| self.access(change))?;
         if !notes.is_empty() {
-            self.state.mirrors.note(self.name, Sheet::AddedMemberships, notes);
+            self.state.mirrors.note(self.name, NoteKind::AddedMemberships, notes);
         }
         Some(())
     }

@@ -20,7 +20,7 @@ mod truncation;
 
 pub use change::{Change, Origin, Return, Step, apply};
 pub(super) use change::{disconnect, note_added, note_deleted};
-pub use notes::{NOTES_MAX, Notes, Sheet};
+pub use notes::{NOTES_MAX, NoteKind, Notes};
 pub use truncation::splits_tier;
 
 use super::{ConfigMap, State, Topic};
@@ -226,7 +226,7 @@ pub enum Fence {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, Mirror>,
-    notes: RedBlackTreeMapSync<(Sheet, String), Notes>,
+    notes: RedBlackTreeMapSync<(NoteKind, String), Notes>,
     links: RedBlackTreeMapSync<TopicId, Link>,
     fences: RedBlackTreeMapSync<TopicId, Fence>,
 }

@@ -4,22 +4,22 @@ use super::Mirrors;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most notes on one sheet. Further ones are dropped.
+/// The most notes of one kind. Further ones are dropped.
 pub const NOTES_MAX: usize = 50_000;
 
 /// A text for each item.
 pub type Notes = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Sheet {
+pub enum NoteKind {
     /// The names or patterns of the gaps that the operator accepts.
     Waivers,
     /// The last known gaps with their causes, for a controller that cannot reach the source.
     Gaps,
     /// The gaps at the time of a failover.
     FailoverGaps,
-    /// The users and ACLs that both clusters have had. All mirrors of a source share this sheet,
-    /// and it outlives them.
+    /// The users and ACLs that both clusters have had. All mirrors of a source share these notes,
+    /// which outlive them.
     SharedRights,
     /// The subjects whose versions all came from the source. Only those may be replaced.
     CopiedSubjects,
@@ -28,28 +28,36 @@ pub enum Sheet {
 }
 
 impl Mirrors {
-    fn sheet_key(&self, mirror: &str, sheet: Sheet) -> Option<(Sheet, String)> {
+    fn notes_key(&self, mirror: &str, note_kind: NoteKind) -> Option<(NoteKind, String)> {
         let source = &self.get(mirror)?.source;
-        Some((sheet, if sheet == Sheet::SharedRights { source } else { mirror }.to_owned()))
+        Some((
+            note_kind,
+            if note_kind == NoteKind::SharedRights { source } else { mirror }.to_owned(),
+        ))
     }
 
-    pub fn notes(&self, mirror: &str, sheet: Sheet) -> &Notes {
-        self.notes_at(self.sheet_key(mirror, sheet))
+    pub fn notes(&self, mirror: &str, note_kind: NoteKind) -> &Notes {
+        self.notes_at(self.notes_key(mirror, note_kind))
     }
 
-    /// [`Sheet::SharedRights`] of a cluster that need not have a mirror here.
+    /// [`NoteKind::SharedRights`] of a cluster that need not have a mirror here.
     pub fn rights_shared_with(&self, cluster: &str) -> &Notes {
-        self.notes_at(Some((Sheet::SharedRights, cluster.to_owned())))
+        self.notes_at(Some((NoteKind::SharedRights, cluster.to_owned())))
     }
 
-    fn notes_at(&self, key: Option<(Sheet, String)>) -> &Notes {
+    fn notes_at(&self, key: Option<(NoteKind, String)>) -> &Notes {
         static NONE: Notes = Notes::new();
         key.and_then(|key| self.notes.get(&key)).unwrap_or(&NONE)
     }
 
-    pub(super) fn note(&mut self, mirror: &str, sheet: Sheet, rows: Vec<(String, Option<String>)>) {
-        let Some(key) = self.sheet_key(mirror, sheet) else { return };
-        let mut notes = self.notes(mirror, sheet).clone();
+    pub(super) fn note(
+        &mut self,
+        mirror: &str,
+        note_kind: NoteKind,
+        rows: Vec<(String, Option<String>)>,
+    ) {
+        let Some(key) = self.notes_key(mirror, note_kind) else { return };
+        let mut notes = self.notes(mirror, note_kind).clone();
         for (item, text) in rows {
             notes.remove(&item);
             if let Some(text) = text.filter(|_| notes.len() < NOTES_MAX) {
@@ -64,9 +72,9 @@ impl Mirrors {
     }
 
     pub(super) fn forget_notes(&mut self, mirror: &str) {
-        use Sheet::{AddedMemberships, CopiedSubjects, FailoverGaps, Gaps, Waivers};
-        for sheet in [Waivers, Gaps, FailoverGaps, CopiedSubjects, AddedMemberships] {
-            self.notes.remove_mut(&(sheet, mirror.to_owned()));
+        use NoteKind::{AddedMemberships, CopiedSubjects, FailoverGaps, Gaps, Waivers};
+        for note_kind in [Waivers, Gaps, FailoverGaps, CopiedSubjects, AddedMemberships] {
+            self.notes.remove_mut(&(note_kind, mirror.to_owned()));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Mirrors;
 use crate::state::codec::{self, CodecError};
-use crate::state::record::{RecordChange, VERSION};
+use crate::state::record_format::{RecordChange, VERSION};
 use rpds::RedBlackTreeMapSync;
 use serde::Serialize;
 

@@ -6,8 +6,8 @@
 
 use super::super::plan::LayoutBroker;
 use super::super::rebalance::planner::{Item, balance_leaders};
-use super::super::record::fingerprint;
 use super::{Candidate, spread};
+use crate::state::record_format::fingerprint;
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
 //! The nodes' disks: what they report, their shares of the replicas, and their usage after moves.
 
 use super::super::State;
-use super::plan::Sizes;
+use super::sizes::Sizes;
+use super::stored::Disk;
 use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::NodeId;
 use purlin_settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A node reports its disk again once the usage has changed by one part in this many.
@@ -21,21 +21,6 @@ const DISK_SIZE_TOLERANCE_PERCENT: u64 = 10;
 
 /// The share of the largest disk.
 const SHARE_MAX: u64 = 1_000;
-
-/// One node's disk, as it last reported it. The order of fields is the stored format.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Disk {
-    /// The disk's size, or zero if the file system does not report it. Such a disk sets no limit.
-    pub(super) total_bytes: u64,
-    pub(super) available_bytes: u64,
-    /// The part of the used bytes that is replicas.
-    pub log_bytes: u64,
-    pub(super) threshold_percent: u64,
-    /// Whether replicas are moved away while it is crowded.
-    pub(super) sheds: bool,
-    /// Whether the usage has passed the threshold, and has not fallen to [`Self::low_bytes`] since.
-    pub(super) crowded: bool,
-}
 
 impl Disk {
     /// A measurement of node `id`, given its threshold setting. The caller fills in `log_bytes`.
@@ -57,12 +42,12 @@ impl Disk {
             crowded: false,
         };
         disk.crowded = used_bytes > disk.percent_bytes(disk.threshold_percent)
-            || (state.is_crowded(id) && used_bytes > disk.low_bytes());
+            || (state.healing.is_crowded(id) && used_bytes > disk.low_bytes());
         disk
     }
 
     /// Whether this differs enough from the node's last report to be worth a metadata entry.
-    pub fn is_news(&self, state: &State, id: NodeId) -> bool {
+    pub fn needs_report(&self, state: &State, id: NodeId) -> bool {
         let Some(last) = state.healing.disks.get(&id) else { return true };
         let step = self.total_bytes / DISK_REPORT_PARTS;
         let policy = |disk: &Self| (disk.threshold_percent, disk.sheds, disk.crowded);
@@ -91,30 +76,17 @@ impl Disk {
 }
 
 impl State {
-    /// The node's disk, if its size is known.
-    pub(super) fn disk(&self, id: NodeId) -> Option<&Disk> {
-        self.healing.disks.get(&id).filter(|disk| disk.total_bytes > 0)
-    }
-
-    pub(in crate::state) fn disk_size(&self, id: NodeId) -> Option<u64> {
-        self.disk(id).map(|disk| disk.total_bytes)
-    }
-
-    /// Whether the node's disk has passed its threshold.
-    pub(in crate::state) fn is_crowded(&self, id: NodeId) -> bool {
-        self.disk(id).is_some_and(|disk| disk.crowded)
-    }
-
     /// The disks' weights, for the plans that a command makes. The list is empty if the disks make
     /// no difference.
     pub(super) fn disk_weights(&self) -> Vec<DiskWeight> {
         let ids = || self.brokers().map(|broker| broker.id);
-        let shares = shares(ids().map(|id| (id, self.disk_size(id))));
-        if shares.is_empty() && !ids().any(|id| self.is_crowded(id)) {
+        let shares = shares(ids().map(|id| (id, self.healing.disk_size(id))));
+        if shares.is_empty() && !ids().any(|id| self.healing.is_crowded(id)) {
             return Vec::new();
         }
         let share = |id| shares.get(&id).copied().unwrap_or(SHARE_MAX);
-        let weight = |node| DiskWeight { node, share: share(node), crowded: self.is_crowded(node) };
+        let weight =
+            |node| DiskWeight { node, share: share(node), crowded: self.healing.is_crowded(node) };
         ids().map(weight).collect()
     }
 }
@@ -172,36 +144,36 @@ impl<'a> Usage<'a> {
         let held = self.replica_bytes.get(&id).copied().unwrap_or(0);
         let used =
             |disk: &Disk| disk.used_bytes().saturating_add(held).saturating_sub(disk.log_bytes);
-        self.state.disk(id).map_or(0, used)
+        self.state.healing.disk(id).map_or(0, used)
     }
 
     pub(super) fn used_permille(&self, id: NodeId) -> u64 {
-        let total = self.state.disk_size(id).unwrap_or(u64::MAX);
+        let total = self.state.healing.disk_size(id).unwrap_or(u64::MAX);
         self.used_bytes(id) / (total / 1_000).max(1)
     }
 
     /// The bytes that optional moves may add. `None` if the node should get nothing at all.
     pub(super) fn spare_bytes(&self, id: NodeId) -> Option<u64> {
-        let Some(disk) = self.state.disk(id) else { return Some(u64::MAX) };
+        let Some(disk) = self.state.healing.disk(id) else { return Some(u64::MAX) };
         disk.low_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)
     }
 
     /// Whether none of the nodes has space for optional moves, as when they share one well-filled
     /// disk.
     pub(super) fn is_all_tight(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let mut disks = nodes.iter().filter_map(|id| Some((*id, self.state.disk(*id)?)));
+        let mut disks = nodes.iter().filter_map(|id| Some((*id, self.state.healing.disk(*id)?)));
         disks.all(|(id, disk)| self.spare_bytes(id) < Some(disk.percent_bytes(1)))
     }
 
     /// Whether the node's replicas, with `bytes` more, are small beside its free space.
     pub(super) fn stays_small(&self, id: NodeId, bytes: u64) -> bool {
         let held = self.replica_bytes.get(&id).copied().unwrap_or(0).saturating_add(bytes);
-        self.state.disk(id).is_none_or(|disk| held <= disk.available_bytes / 4)
+        self.state.healing.disk(id).is_none_or(|disk| held <= disk.available_bytes / 4)
     }
 
     /// Whether the node can take a dead node's replica.
     pub(super) fn can_rebuild(&self, id: NodeId, bytes: u64) -> bool {
         let used = self.used_bytes(id).saturating_add(bytes);
-        self.state.disk(id).is_none_or(|disk| used <= disk.rebuild_bytes())
+        self.state.healing.disk(id).is_none_or(|disk| used <= disk.rebuild_bytes())
     }
 }

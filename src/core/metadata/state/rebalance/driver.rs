@@ -6,7 +6,8 @@
 use super::super::State;
 use super::super::links::Links;
 use super::plan::Plan;
-use super::run::{Change, Move, Rebalancing, Step};
+use super::run::{Change, Step};
+use super::stored::{Move, Rebalancing};
 use crate::limits::rebalance::{COPIES_PER_NODE_MAX, MOVES_MAX, SETTLE_MS, SETTLE_MS_MAX};
 use purlin_admin_api::rebalance::Phase;
 use purlin_base::types::NodeId;

@@ -3,32 +3,16 @@
 //! A rebalance leaves every pinned partition alone. A hard pin also stops self-healing. A soft one
 //! does not, because Kafka's tools must name the nodes even to change a replication factor.
 
-use super::super::configs::ConfigResource;
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
 use super::super::{AlterReassignments, Delta, State, Topic, reassignments, replenish, sweep};
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use super::stored::{Pin, PinMap};
+use crate::state::configs::ConfigResource;
+use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_settings::Only;
 use purlin_settings::broker::REBALANCE_SOFT_PINS_ENABLE;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The pins of one topic. A partition can have both kinds; the hard one then decides.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(in crate::state) struct Pins {
-    pub(in crate::state) hard: PinMap,
-    pub(in crate::state) soft: PinMap,
-}
-
-/// The stored form of one kind of pins.
-pub(in crate::state) type PinMap = BTreeMap<PartitionIndex, Pin>;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::state) struct Pin {
-    /// The target of the reassignment that set this pin. Cancelling it removes the pin.
-    set_by: Option<Vec<NodeId>>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Strength {

@@ -7,39 +7,13 @@ use super::super::plan::LayoutBroker;
 use super::super::{Partition, State, Topic};
 use super::disks::{self, Usage};
 use super::planner::{self, Capacity, Item};
-use super::run::Move;
+use super::sizes::Sizes;
+use super::stored::Move;
 use crate::state::links::Links;
 use purlin_admin_api::rebalance::{NodeLoad, NodeRow, Preview};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionIndex};
 use std::collections::BTreeMap;
-
-/// The size of each partition's largest replica.
-#[derive(Debug, Default)]
-pub(crate) struct Sizes {
-    bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
-    incomplete: bool,
-}
-
-impl Sizes {
-    /// Adds one node's report, or notes that it is missing.
-    pub(crate) fn add(&mut self, report: Option<Vec<(TopicId, PartitionIndex, u64)>>) {
-        self.incomplete |= report.is_none();
-        for (topic, index, bytes) in report.into_iter().flatten() {
-            let known = self.bytes.entry((topic, index)).or_default();
-            *known = bytes.max(*known);
-        }
-    }
-
-    /// The partition's size, or `None` if no node has reported it.
-    pub(super) fn get(&self, topic: TopicId, index: PartitionIndex) -> Option<u64> {
-        self.bytes.get(&(topic, index)).copied()
-    }
-
-    fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {
-        self.get(topic, index).unwrap_or(0)
-    }
-}
 
 /// A balanced layout, as the moves that lead to it.
 #[derive(Debug)]
@@ -69,13 +43,13 @@ fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIn
 fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let nodes = state.usable_nodes();
     let usage = Usage::of(state, sizes);
-    let known = nodes.iter().filter_map(|id| Some((*id, state.disk(*id)?)));
+    let known = nodes.iter().filter_map(|id| Some((*id, state.healing.disk(*id)?)));
     let spare = |id: NodeId| usage.spare_bytes(id);
     // Nodes that share one well-filled file system must still be able to even out.
     let all_tight = usage.is_all_tight(&nodes);
     let free = known
         .map(|(id, disk)| (id, if all_tight { Some(disk.available_bytes / 4) } else { spare(id) }));
-    let shares = disks::shares(nodes.iter().map(|id| (*id, state.disk_size(*id))));
+    let shares = disks::shares(nodes.iter().map(|id| (*id, state.healing.disk_size(*id))));
     Capacity { shares, free: free.collect_tree() }
 }
 
@@ -146,7 +120,7 @@ impl Plan {
             node: broker.id,
             rack: broker.rack.clone(),
             eligible: state.takes_replicas(broker.id),
-            disk_bytes: state.disk_size(broker.id),
+            disk_bytes: state.healing.disk_size(broker.id),
             before: before.remove(&broker.id).unwrap_or_default(),
             after: after.remove(&broker.id).unwrap_or_default(),
         });

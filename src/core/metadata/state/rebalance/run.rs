@@ -1,9 +1,8 @@
-//! The replicated state of rebalancing, and the commands that change it.
+//! The commands that start, advance and end a rebalance.
 //!
 //! The order of variants and fields is the stored format. Applying a move checks that the
 //! partition is still as it was planned, so an outdated plan does no harm.
 
-use super::super::configs::ConfigResource;
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, Response};
 use super::super::{
@@ -12,44 +11,14 @@ use super::super::{
 };
 use super::heal::{self, Heal};
 use super::pins;
+use super::stored::{Move, Rebalancing, Run};
+use crate::state::configs::ConfigResource;
 use purlin_admin_api::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::state) struct Rebalancing {
-    /// See [`super::super::migration`].
-    pub(in crate::state) auto_by_default: bool,
-    /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
-    pub(super) nodes: BTreeSet<NodeId>,
-    pub(super) run: Run,
-}
-
-/// The latest rebalance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Run {
-    pub(super) number: u64,
-    pub(super) phase: Phase,
-    pub(super) automatic: bool,
-    throttle: Option<u64>,
-    done: Work,
-    pub(super) queued: Work,
-    pub(super) moving: Vec<Move>,
-}
-
-/// A change of one partition's replicas. If `from` equals `to`, only its leader changes.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Move {
-    pub(super) topic: TopicId,
-    pub(super) partition: PartitionIndex,
-    pub(super) from: Vec<NodeId>,
-    pub(super) to: Vec<NodeId>,
-    /// The size of one replica.
-    pub(super) bytes: u64,
-}
 
 /// A command of rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,27 +120,16 @@ impl Move {
 impl State {
     /// Whether a rebalance may give this node replicas or leaderships.
     pub(in crate::state) fn takes_replicas(&self, id: NodeId) -> bool {
-        self.is_active(id) && !self.is_avoided(id) && !self.is_cordoned(id)
+        self.is_active(id) && !self.is_avoided(id) && !self.broker_flags(id).is_cordoned()
     }
 
     pub(super) fn usable_nodes(&self) -> BTreeSet<NodeId> {
         self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect_tree()
     }
 
-    /// Whether a join starts a rebalance, given the setting.
-    pub(crate) fn rebalances_on_join(&self, setting: Option<bool>) -> bool {
-        setting.unwrap_or(self.rebalancing.auto_by_default)
-    }
-
     /// Whether there is a usable node that the partitions were not laid out for.
     pub(super) fn has_new_nodes(&self) -> bool {
         self.partition_count() > 0 && !self.usable_nodes().is_subset(&self.rebalancing.nodes)
-    }
-
-    /// The catch-up rate of the running rebalance, if it has its own.
-    pub fn rebalance_throttle(&self) -> Option<u64> {
-        let run = &self.rebalancing.run;
-        run.throttle.filter(|_| run.phase == Phase::Running)
     }
 
     /// Whether a reassignment is copying to nodes that are all active.
@@ -195,7 +153,7 @@ impl State {
             run: run.number,
             state: run.phase,
             automatic: run.automatic,
-            auto_enabled: self.rebalances_on_join(setting),
+            auto_enabled: self.rebalancing().starts_on_join(setting),
             throttle: run.throttle,
             done: run.done,
             remaining: run.queued + run.moving.iter().map(Move::work).sum(),
@@ -216,7 +174,7 @@ pub(in crate::state) fn note_first_topic(state: &mut State) {
 }
 
 pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Delta) -> Response {
-    let throttle = state.rebalance_throttle();
+    let throttle = state.rebalancing().throttle();
     let mut next = Rebalancing::clone(&state.rebalancing);
     let running = next.run.phase == Phase::Running;
     match change {
@@ -263,7 +221,7 @@ pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Del
         Change::Start { .. } | Change::Step(_) | Change::Cancel => {}
     }
     state.rebalancing = Arc::new(next);
-    if state.rebalance_throttle() != throttle {
+    if state.rebalancing().throttle() != throttle {
         // Nodes read their catch-up rate again when the brokers' configs change.
         delta.configs.insert(ConfigResource::BrokerDefault);
     }

@@ -2,13 +2,13 @@
 
 mod healing;
 
-use super::super::configs::{ConfigResource, DRAIN, StaticConfigs, defaults};
 use super::super::plan::{Layout, plan_grown_leaders, plan_replication_factor};
 use super::super::proposal::{Extension, Proposal};
 use super::super::tests::{Script, admission, create_topics, registration};
 use super::super::*;
 use super::{Action, Change, Driver, Plan, Sizes};
 use crate::limits::rebalance::{COPIES_PER_NODE_MAX, SETTLE_MS, SETTLE_MS_MAX, STEP_MS};
+use crate::state::configs::{ConfigResource, DRAIN, StaticConfigs, defaults};
 use purlin_admin_api::rebalance::{Phase, Status};
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{NodeId, PartitionIndex};
@@ -120,7 +120,7 @@ impl World {
         for _ in 0..ms / STEP_MS {
             self.now_ms += STEP_MS;
             let state = &self.script.state;
-            let automatic = state.rebalances_on_join(self.auto());
+            let automatic = state.rebalancing().starts_on_join(self.auto());
             match self.driver.next(self.now_ms, state, automatic) {
                 Action::Wait => {}
                 Action::Plan => self.driver.planned(Plan::new(state, &Sizes::default())),
@@ -253,12 +253,12 @@ fn cancelling_reverts_only_the_moves_of_the_rebalance_and_it_stays_cancelled() {
     world.change(Change::Start { automatic: false, throttle: Some(500) });
     world.pass(1_000);
     assert!(world.script.state.reassignments().count() > 1);
-    assert_eq!(world.script.state.rebalance_throttle(), Some(500));
+    assert_eq!(world.script.state.rebalancing().throttle(), Some(500));
     world.change(Change::Cancel);
     world.pass(60_000);
     assert_eq!(world.status().state, Phase::Cancelled);
     assert_eq!(world.load("t").0, [12, 12, 12, 1]);
-    assert_eq!(world.script.state.rebalance_throttle(), None);
+    assert_eq!(world.script.state.rebalancing().throttle(), None);
 }
 
 #[test]

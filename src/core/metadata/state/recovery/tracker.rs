@@ -3,7 +3,6 @@
 //! They are not replicated, and last one Raft term: nodes repeat their reports, and a new
 //! controller starts every wait again.
 
-use super::super::configs::ConfigResource;
 use super::super::election::BrokerStatuses;
 use super::super::model::{Partition, State, Topic};
 use super::super::sweep;
@@ -14,6 +13,7 @@ use crate::limits::recovery::{
     BATCH_PARTITIONS_MAX, STARTING_VALID_MS, WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS,
     WAIT_FOR_STARTING_MS,
 };
+use crate::state::configs::ConfigResource;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,

@@ -1,6 +1,6 @@
 //! The stop check ("can I stop these nodes?"): its request, its response, and their text for users.
 //!
-//! [`Question`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
+//! [`StopCheckRequest`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
 
 use super::{Absence, Cost, Harm, Roster, StopCost};
 use purlin_base::ordered::CollectTree as _;
@@ -23,7 +23,7 @@ pub enum Target {
 
 /// A request for the stop check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct StopCheckRequest {
     /// What is to stop.
     pub target: Target,
     /// Other nodes that are about to stop, which only the requester knows.
@@ -31,7 +31,7 @@ pub struct Question {
     pub leaving: Vec<NodeId>,
 }
 
-impl Question {
+impl StopCheckRequest {
     /// A request about `target` alone.
     #[must_use]
     pub fn new(target: Target) -> Self {

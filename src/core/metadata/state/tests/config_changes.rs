@@ -1,9 +1,9 @@
 //! Changing and describing configs.
 
-use super::super::configs::{
+use super::*;
+use crate::state::configs::{
     ConfigLayers, ConfigResource, ConfigSource, StaticConfigs, TopicConfig,
 };
-use super::*;
 use purlin_base::types::TopicName;
 use purlin_settings::{BROKER, TOPIC, listed};
 

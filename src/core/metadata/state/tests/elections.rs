@@ -1,7 +1,7 @@
 //! Elections that are asked for, drains, and what configs do to leaders.
 
-use super::super::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use super::*;
+use crate::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use RefusalKind::{
     ElectionNotNeeded, EligibleLeadersNotAvailable, PreferredLeaderNotAvailable, UnknownTopic,
 };

@@ -1,8 +1,8 @@
 //! Commands and answers as bytes: what stands in the Raft log and travels between nodes.
 
 use super::super::codec;
-use super::super::configs::ConfigResource;
 use super::*;
+use crate::state::configs::ConfigResource;
 use purlin_base::types::{LeaderEpoch, PartitionEpoch, ProducerId};
 
 /// One of each kind, in the order of their numbers.

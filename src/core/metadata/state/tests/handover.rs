@@ -1,12 +1,12 @@
 //! Planned changes of leader: the clearance, the calls that precede it, and the stop.
 
 use super::super::handover::preparation::{
-    APPROACH_MS, DRAIN_MS, EVIDENCE_MS, FORCED_MS, Next, Preparation, Question, Readiness,
+    APPROACH_MS, DRAIN_MS, EVIDENCE_MS, FORCED_MS, HandoverRequest, Next, Preparation, Readiness,
 };
 use super::super::handover::stop::{Backlog, PASS_AFTER_MS, StopFacts, StopSequence, StopStep};
-use super::super::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use super::super::proposal::Proposal;
 use super::*;
+use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 
 const STOP_MS: u64 = 30_000;
 
@@ -50,8 +50,8 @@ fn fencing(script: &Script, id: i32, fenced: bool) -> PlannedChange {
     Command::ChangeFencing(ChangeFencing { changes: vec![change] }).into()
 }
 
-fn due(script: &Script, change: &PlannedChange) -> Due {
-    change.rehearse(&script.state, script.index)
+fn due(script: &Script, change: &PlannedChange) -> DueTransfers {
+    change.dry_run(&script.state, script.index)
 }
 
 /// Applies the entry from its stored bytes.
@@ -72,16 +72,16 @@ fn leaders(script: &Script) -> [i32; 2] {
 }
 
 /// Both partitions prefer node 2.
-fn misplaced() -> (Script, Due) {
+fn misplaced() -> (Script, DueTransfers) {
     let mut script = cluster();
     (0..2).for_each(|index| script.reassign("t", index, Some(&[2, 1, 3])).unwrap());
     let due = due(&script, &election());
     (script, due)
 }
 
-fn question(next: &Next) -> Option<(Question, usize)> {
-    let Next::Query(inquiries) = next else { return None };
-    Some((inquiries[0].question, inquiries[0].transfers.len()))
+fn request(next: &Next) -> Option<(HandoverRequest, usize)> {
+    let Next::Query(leader_calls) = next else { return None };
+    Some((leader_calls[0].request, leader_calls[0].transfers.len()))
 }
 
 #[test]
@@ -178,12 +178,21 @@ fn nothing_is_sealed_before_it_is_close_and_a_slow_partition_holds_back_no_other
     let (script, due) = misplaced();
     let [slow, quick] = due.optional[..] else { panic!("{due:?}") };
     let mut preparation = Preparation::default();
-    assert_eq!(question(&preparation.next(0, &script.state, &due)), Some((Question::Approach, 2)));
-    preparation.heard(1, Question::Approach, quick, Readiness::Ready);
-    assert_eq!(question(&preparation.next(1, &script.state, &due)), Some((Question::Approach, 1)));
-    preparation.heard(2, Question::Approach, slow, Readiness::Unready);
-    assert_eq!(question(&preparation.next(2, &script.state, &due)), Some((Question::Drain, 1)));
-    preparation.heard(3, Question::Drain, quick, Readiness::Ready);
+    assert_eq!(
+        request(&preparation.next(0, &script.state, &due)),
+        Some((HandoverRequest::Approach, 2))
+    );
+    preparation.record_response(1, HandoverRequest::Approach, quick, Readiness::Ready);
+    assert_eq!(
+        request(&preparation.next(1, &script.state, &due)),
+        Some((HandoverRequest::Approach, 1))
+    );
+    preparation.record_response(2, HandoverRequest::Approach, slow, Readiness::Unready);
+    assert_eq!(
+        request(&preparation.next(2, &script.state, &due)),
+        Some((HandoverRequest::Drain, 1))
+    );
+    preparation.record_response(3, HandoverRequest::Drain, quick, Readiness::Ready);
     assert_eq!(
         preparation.next(3, &script.state, &due),
         Next::Write([quick].into_iter().collect())
@@ -201,10 +210,15 @@ fn a_leader_stays_if_it_does_not_respond_or_its_successor_misses_the_seal() {
     let (script, due) = misplaced();
     let mut preparation = Preparation::default();
     preparation.next(0, &script.state, &due);
-    preparation.heard(1, Question::Approach, due.optional[0], Readiness::Ready);
+    preparation.record_response(1, HandoverRequest::Approach, due.optional[0], Readiness::Ready);
     let next = preparation.next(APPROACH_MS, &script.state, &due);
-    assert_eq!(question(&next), Some((Question::Drain, 1)));
-    preparation.heard(APPROACH_MS, Question::Drain, due.optional[0], Readiness::Pending);
+    assert_eq!(request(&next), Some((HandoverRequest::Drain, 1)));
+    preparation.record_response(
+        APPROACH_MS,
+        HandoverRequest::Drain,
+        due.optional[0],
+        Readiness::Pending,
+    );
     let next = preparation.next(APPROACH_MS + DRAIN_MS, &script.state, &due);
     assert_eq!(next, Next::Write(ApprovedTransfers::default()));
 }
@@ -214,11 +228,11 @@ fn a_forced_transfer_gets_its_time_only_while_its_leader_responds() {
     let script = cluster();
     let due = due(&script, &fencing(&script, 1, false));
     let mut preparation = Preparation::collecting(STOP_MS);
-    let collect = Question::Collect(script.epoch(due.forced[0].successor.0));
-    assert_eq!(question(&preparation.next(0, &script.state, &due)), Some((collect, 2)));
-    preparation.heard(FORCED_MS, collect, due.forced[0], Readiness::Pending);
+    let collect = HandoverRequest::Collect(script.epoch(due.forced[0].successor.0));
+    assert_eq!(request(&preparation.next(0, &script.state, &due)), Some((collect, 2)));
+    preparation.record_response(FORCED_MS, collect, due.forced[0], Readiness::Pending);
     let next = preparation.next(FORCED_MS, &script.state, &due);
-    assert_eq!(question(&next), Some((collect, 1)));
+    assert_eq!(request(&next), Some((collect, 1)));
 }
 
 /// The step of node 1, whose followers 2 and 3 lack so many offsets of each partition.

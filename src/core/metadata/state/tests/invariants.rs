@@ -35,9 +35,9 @@ pub(crate) fn check(state: &State) {
 }
 
 fn check_nodes(state: &State) {
-    assert_eq!(state.directories.size(), state.nodes.size());
+    assert_eq!(state.nodes.directory_count(), state.nodes.len());
     for node in state.nodes() {
-        assert_eq!(state.directories.get(&node.directory), Some(&node.id), "{node:?}");
+        assert_eq!(state.nodes.by_directory(node.directory), Some(node), "{node:?}");
         assert!(!node.removed || state.broker(node.id).is_none(), "{node:?}");
     }
     for broker in state.brokers() {
@@ -78,8 +78,8 @@ fn check_partition(state: &State, topic: &TopicName, p: &Partition, what: &dyn F
     assert!(p.leader_last_known.is_none_or(|id| p.replicas.contains(&id)), "{}", what());
 
     // Who is being drained leads only where nobody else can.
-    if p.leader.is_some_and(|id| state.is_draining(id)) {
-        let other = |id: &NodeId| active(id) && !state.is_draining(*id);
+    if p.leader.is_some_and(|id| state.broker_flags(id).is_draining()) {
+        let other = |id: &NodeId| active(id) && !state.broker_flags(*id).is_draining();
         assert!(!p.isr.iter().any(other), "{}", what());
     }
 

@@ -89,7 +89,7 @@ fn a_node_leaves_once_it_holds_nothing_and_its_id_never_comes_back() {
     assert_eq!(script.delta.nodes, [NodeId(2)].into());
     assert_eq!(script.state.all_configs().count(), 0, "its configs are forgotten");
     assert!(script.state.broker(NodeId(2)).is_none());
-    assert!(script.state.node_by_directory(directory(2)).is_none());
+    assert!(script.state.nodes.by_directory(directory(2)).is_some_and(|node| node.removed));
 
     let again = unregister(&mut script, 2).expect_err("gone");
     assert_eq!(again.0, RefusalKind::BrokerNotRegistered);

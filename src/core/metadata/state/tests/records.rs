@@ -1,7 +1,9 @@
 //! The state as records: round trips, differences, and the bytes themselves.
 
-use super::super::record::{self, Loader, RecordError, changes, fingerprint};
 use super::*;
+use crate::state::record;
+use crate::state::record::{Loader, RecordError, changes};
+use crate::state::record_format::fingerprint;
 use std::collections::BTreeMap;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -1,7 +1,7 @@
 //! The stop check: its answers, and whether really stopping the nodes bears them out.
 
 use super::super::stop_cost::{
-    self, Absence, Harm, Question, Roster, Stop, StopCheckResponse, StopCost, Target,
+    self, Absence, Harm, Roster, Stop, StopCheckRequest, StopCheckResponse, StopCost, Target,
 };
 use super::*;
 use purlin_base::env::rng::Seeded;
@@ -93,8 +93,9 @@ fn the_roll_call_and_the_asker_correct_the_metadata() {
     let mut script = cluster(3);
     let quorum_waits_for = |script: &Script, leaving: &[i32], responded: &[i32]| {
         let nodes = ids(&[2]);
-        let question = Question { target: Target::Nodes(nodes.clone()), leaving: ids(leaving) };
-        let roster = question.roster(Roster::of(&script.state), &ids(responded));
+        let request =
+            StopCheckRequest { target: Target::Nodes(nodes.clone()), leaving: ids(leaving) };
+        let roster = request.roster(Roster::of(&script.state), &ids(responded));
         let cost = Stop::new(&nodes, roster).cost_in(&script.state, &ids(&[1, 2, 3]));
         cost.waits_for().collect::<Vec<_>>()
     };
@@ -113,7 +114,7 @@ fn the_roll_call_and_the_asker_correct_the_metadata() {
 #[test]
 fn unknown_nodes_and_racks_are_named() {
     let racks = BTreeMap::from([(NodeId(1), Some("a")), (NodeId(2), Some("a")), (NodeId(3), None)]);
-    let nodes = |target: Target| Question::new(target).nodes(&racks);
+    let nodes = |target: Target| StopCheckRequest::new(target).nodes(&racks);
     assert_eq!(nodes(Target::Nodes(ids(&[3, 1, 3]))), Ok(ids(&[1, 3])));
     assert_eq!(nodes(Target::Rack("a".into())), Ok(ids(&[1, 2])));
     assert_eq!(
@@ -224,7 +225,9 @@ fn the_answer_is_what_really_stopping_the_nodes_costs_now_and_after_waiting() {
             now.partition(topic, 0).isr.iter().any(|id| requested.contains(id))
         });
         let mut going = requested.clone();
-        going.extend((1..=nodes).map(NodeId).filter(|id| now.state.is_in_maintenance(*id)));
+        going.extend(
+            (1..=nodes).map(NodeId).filter(|id| now.state.broker_flags(*id).is_in_maintenance()),
+        );
         stop(&mut now, &going, rng.below(2) == 0);
         stop(&mut later, &requested, false);
 

@@ -1,8 +1,8 @@
 //! The metadata version: finalising it, and what it gates.
 
-use super::super::configs::ConfigResource;
 use super::super::proposal::{Extension, Proposal};
 use super::*;
+use crate::state::configs::ConfigResource;
 use purlin_base::types::TopicName;
 use purlin_base::types::version::MetadataVersion;
 use purlin_settings::broker::{ELECTION_WAIT_MS, HTTP_ALLOWED_HOSTS};

@@ -62,7 +62,7 @@ kinds! {
     TimeOut(20, Variant(2)),
     /// The next wait of a cold start ends.
     Wait(20, Variant(1)),
-    Stand(8, Variant(2)),
+    Campaign(8, Variant(2)),
     RequestVote(60, Peer),
     RequestVoteUnanswered(8, Peer),
     Elect(30, Variant(2)),
@@ -164,7 +164,7 @@ impl World {
                 let longest = Duration::from_millis(WAIT_FOR_ABSENT_NODE_MS);
                 process.is_cold && process.waited.is_some_and(|waited| waited < longest)
             }
-            Kind::Stand => self.may_stand(id),
+            Kind::Campaign => self.may_campaign(id),
             Kind::Elect => {
                 !self.leads(id)
                     && self.reach(id).count() * 2 > self.disk(id).members().voters.count()
@@ -229,7 +229,7 @@ impl World {
                 };
                 *waited = Some(Duration::from_millis(next));
             }
-            Kind::Stand => self.stand(id, is_second),
+            Kind::Campaign => self.start_election(id, is_second),
             Kind::RequestVote => self.request_vote(id, peer, false),
             Kind::RequestVoteUnanswered => self.request_vote(id, peer, true),
             Kind::Elect => self.elect(id, is_second),

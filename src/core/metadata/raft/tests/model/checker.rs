@@ -7,7 +7,7 @@ use super::world::{Role, World};
 use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
 use crate::messages::types::Vote;
 use crate::raft::divergence::LocalView;
-use crate::raft::vote_check::{Audience, WAIT_FOR_VOTER_MS};
+use crate::raft::vote_check::{ColdStartQuorum, WAIT_FOR_VOTER_MS};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -278,7 +278,7 @@ impl World {
         let is_clean = members.is_quorum(present.filter(|voter| self.process(voter).was_clean));
         let is_staggered =
             present.minus(process.serving).count() > 0 && silent.and(process.serving).count() > 0;
-        if self.shape.audience == Audience::All {
+        if self.shape.required_quorum == ColdStartQuorum::All {
             Some("a cold start does not wait for all voters")
         } else if !has_change(id) && learners.and(self.reach(id)).into_iter().any(knows_better) {
             Some("a cold start ignores a learner that knows the new members")

@@ -4,7 +4,7 @@ use crate::messages::consensus::History;
 use crate::messages::types::{LogId, Vote, node_id};
 use crate::raft::clean_stop::CleanStop;
 use crate::raft::divergence::Starts;
-use crate::raft::rules::{self, Seat, Voters};
+use crate::raft::rules::{self, OwnMembership, Voters};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -284,11 +284,11 @@ impl Disk {
     }
 
     /// A change is proposed only once the one before it is committed.
-    pub(super) fn seat(&self, own: u64) -> Seat {
+    pub(super) fn own_membership(&self, own: u64) -> OwnMembership {
         let (index, members) = last_members(&self.log);
         let committed =
             if index < self.applied { index } else { last_members(&self.log[..index]).0 };
-        Seat {
+        OwnMembership {
             is_voter: members.voting().has(own),
             last: self.last(),
             committed: self.last_applied(),

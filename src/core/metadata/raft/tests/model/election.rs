@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    pub(super) fn may_stand(&self, id: u64) -> bool {
+    pub(super) fn may_campaign(&self, id: u64) -> bool {
         let Node { disk, process, .. } = self.node(id);
         // `campaign` goes by the stored vote.
         let seems_to_lead = disk.vote.committed && disk.vote.leader_id.node_id == id;
@@ -94,17 +94,17 @@ impl World {
 
     /// One attempt of a voter that has heard no leader for long. It no longer defers to anybody, which
     /// only ever withholds a candidacy. `skips_far` chooses the random number of skipped terms.
-    pub(super) fn stand(&mut self, id: u64, skips_far: bool) {
+    pub(super) fn start_election(&mut self, id: u64, skips_far: bool) {
         self.process_mut(id).has_lease = false;
         let poll = self.poll(id);
         let disk = self.disk(id);
         let mut waived = poll.clone();
         for (other, report) in &mut waived {
-            let seat = self.disk(*other).seat(*other);
+            let own_membership = self.disk(*other).own_membership(*other);
             if let Some(report) = report.as_mut().filter(|report| report.leaderless)
                 && self.process(*other).trust_status.may_vote_for(disk.last())
-                && seat.waives_log_for(disk.last())
-                && let Some(required_entry) = seat.required_entry()
+                && own_membership.waives_log_for(disk.last())
+                && let Some(required_entry) = own_membership.required_entry()
                 && rules::has_required_entry(
                     required_entry,
                     disk.id_at(required_entry.index),
@@ -132,14 +132,14 @@ impl World {
         }
         self.skip_terms(id, rules::misses_a_term(id, &voters, &poll), skips_far);
         self.adopt(id, Vote::new(self.disk(id).vote.leader_id.term + 1, id));
-        let counts_rolled_back = outcome == PreVoteOutcome::StandAfterLoss;
+        let counts_rolled_back = outcome == PreVoteOutcome::CampaignAfterLoss;
         self.process_mut(id).role = Role::Candidate { granted: Set::default(), counts_rolled_back };
         self.count_vote(id, id);
     }
 
     fn is_permitted(&mut self, id: u64, poll: &PollResponses) -> bool {
-        let audience = self.shape.audience;
-        if !audience.is_heard(self.process(id).is_cold) {
+        let required_quorum = self.shape.required_quorum;
+        if !required_quorum.requires_poll(self.process(id).is_cold) {
             return true;
         }
         let waited = *self.process_mut(id).waited.get_or_insert(Duration::ZERO);
@@ -154,7 +154,7 @@ impl World {
             Learner { change: disk.members_id(), last: response.last_log_id }
         };
         let has_record = |voter| self.process(voter).is_cold && self.process(voter).stop.is_some();
-        let heard = Responses {
+        let polled = Responses {
             own: id,
             last: disk.last(),
             applied: disk.last_applied(),
@@ -167,7 +167,7 @@ impl World {
             silent_learners: learners.minus(self.reach(id)).into_iter().collect(),
             stopped_cleanly: reached.or(Set::of(id)).filter(has_record).ids(),
         };
-        let is_permitted = heard.awaited(audience, waited).is_empty();
+        let is_permitted = polled.awaited(required_quorum, waited).is_empty();
         if !is_permitted {
             self.checker.note(Rare::ColdStartWaits);
         }
@@ -214,7 +214,7 @@ impl World {
         let leader = disk.vote.leader_id.node_id;
         let is_leased =
             disk.vote.committed && process.has_lease && leader != id && leader != candidate;
-        let has_log = last >= disk.last() || disk.seat(id).waives_log_for(last);
+        let has_log = last >= disk.last() || disk.own_membership(id).waives_log_for(last);
         let is_granted = !is_leased && has_log && vote >= disk.vote;
         if is_granted {
             self.adopt(id, vote);
@@ -279,9 +279,9 @@ impl World {
         }
         if reached.has(successor)
             && release.names(successor, self.disk(successor).vote)
-            && self.may_stand(successor)
+            && self.may_campaign(successor)
         {
-            self.stand(successor, false);
+            self.start_election(successor, false);
             for voter in self.reached_voters(successor) {
                 self.request_vote(successor, voter, false);
             }
@@ -304,8 +304,8 @@ impl World {
             }
             self.verify(member);
         }
-        if self.may_stand(id) {
-            self.stand(id, skips_far);
+        if self.may_campaign(id) {
+            self.start_election(id, skips_far);
             for voter in self.reached_voters(id) {
                 self.request_vote(id, voter, false);
             }

@@ -14,7 +14,7 @@ mod search;
 mod votes;
 mod world;
 
-use crate::raft::vote_check::Audience;
+use crate::raft::vote_check::ColdStartQuorum;
 use action::Action;
 use checker::{Rare, Violation};
 use disk::Set;
@@ -32,7 +32,7 @@ fn shapes() -> Vec<Shape> {
         voters: Set::first(3),
         successors: Set::first(3),
         version: MetadataVersion::LATEST,
-        audience: Audience::default(),
+        required_quorum: ColdStartQuorum::default(),
     };
     let four = Set::first(4);
     let five = Set::first(5);
@@ -41,7 +41,7 @@ fn shapes() -> Vec<Shape> {
         Shape { name: "replacing", nodes: four, successors: four.minus(Set::of(1)), ..three },
         Shape { name: "five", nodes: five, voters: five, successors: five, ..three },
         Shape { name: "growing", voters: Set::of(1), ..three },
-        Shape { name: "all", audience: Audience::All, ..three },
+        Shape { name: "all", required_quorum: ColdStartQuorum::All, ..three },
         Shape { name: "previous", version: MetadataVersion::PREVIOUS, ..three },
     ]
 }

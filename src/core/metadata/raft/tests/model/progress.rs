@@ -4,7 +4,7 @@ use super::checker::{Invariant, Rare, holds};
 use super::disk::{Fact, Set, last_members};
 use super::world::World;
 use crate::limits::recovery::WAIT_FOR_ABSENT_NODE_MS;
-use crate::raft::vote_check::Audience;
+use crate::raft::vote_check::ColdStartQuorum;
 use std::time::Duration;
 
 /// Rounds of elections and replication that a fair schedule may take.
@@ -55,7 +55,7 @@ impl World {
             let members = self.disk(id).members();
             members.is_quorum(returning)
                 && self.disk(id).members_id().is_some_and(|change| latest.includes(change))
-                && (self.shape.audience != Audience::All
+                && (self.shape.required_quorum != ColdStartQuorum::All
                     || members.voting().minus(returning).count() == 0)
         };
         self.checker.fault.is_none() && returning.into_iter().all(is_enough)

@@ -112,7 +112,7 @@ impl World {
         self.commit(id);
     }
 
-    fn hear(&mut self, id: u64, sender: Vote) {
+    fn note_leader_contact(&mut self, id: u64, sender: Vote) {
         let node = self.node_mut(id);
         node.process.has_lease |= sender >= node.disk.vote;
     }
@@ -135,7 +135,7 @@ impl World {
             self.checker.note(Rare::StrangerIgnored);
             return Response::Declined;
         }
-        self.hear(id, sender);
+        self.note_leader_contact(id, sender);
         let intake =
             self.process(id).trust_status.intake(sender, &self.disk(id).members().joint_config());
         if let Intake::Deposed(vote) = intake {
@@ -205,7 +205,7 @@ impl World {
         let count = self.disk(leader).purged;
         let last = self.disk(leader).id_before(count);
         let local_view = self.local_view(id);
-        self.hear(id, sender);
+        self.note_leader_contact(id, sender);
         if local_view.contradiction(sender, last.into_iter()).is_some() {
             return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }

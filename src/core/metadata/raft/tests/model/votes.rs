@@ -8,12 +8,12 @@ use super::super::Dice;
 use super::action::{Action, Kind};
 use super::disk::{Fact, Members, SLOTS, Set, last_members};
 use super::world::{Role, Shape, World};
-use crate::controller::membership::succession::{self, Wanted};
+use crate::controller::membership::succession::{self, SuccessorCriteria};
 use crate::controller::membership::{
     self, Change, MEMBERSHIP_LAG_ENTRIES_MAX, Member, Node, View, vote_move,
 };
 use crate::liveness::{Silence, VoterTimeout};
-use crate::raft::vote_check::Audience;
+use crate::raft::vote_check::ColdStartQuorum;
 use crate::raft::{Peer, transfer};
 use crate::state::configs::voters;
 use crate::state::tests::Script;
@@ -150,7 +150,7 @@ impl Cluster {
             voters: Set::first(3),
             successors: Set::first(3),
             version: MetadataVersion::LATEST,
-            audience: Audience::default(),
+            required_quorum: ColdStartQuorum::default(),
         };
         let mut this = Self {
             world: World::new(shape),
@@ -343,7 +343,8 @@ impl Cluster {
                 supporters = supporters.or(Set::of(id));
             }
         }
-        let chosen = succession::choose(&self.view(leader), Wanted::Any, |id| supporters.has(id));
+        let chosen =
+            succession::choose(&self.view(leader), SuccessorCriteria::Any, |id| supporters.has(id));
         let Ok(successor) = chosen else { return false };
         self.violation = self.violation.or(self.check_successor(leader, successor));
         self.world.transfer(leader, successor);

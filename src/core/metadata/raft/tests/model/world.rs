@@ -7,7 +7,7 @@ use crate::raft::clean_stop::CleanStop;
 use crate::raft::divergence::{self, LocalView};
 use crate::raft::progress::Progress;
 use crate::raft::rules::{self, Trust, TrustStatus};
-use crate::raft::vote_check::Audience;
+use crate::raft::vote_check::ColdStartQuorum;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{BrokerEpoch, TimestampMs};
 use std::hash::{Hash, Hasher};
@@ -22,7 +22,7 @@ pub(super) struct Shape {
     /// The voters that a leader may change to.
     pub(super) successors: Set,
     pub(super) version: MetadataVersion,
-    pub(super) audience: Audience,
+    pub(super) required_quorum: ColdStartQuorum,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,9 @@ impl FailedReplicas {
         let before = std::mem::take(self).since_ms;
         for topic in state.topics() {
             for (index, partition) in topic.partitions() {
-                let runs = |id: &&NodeId| state.is_active(**id) && !state.is_in_maintenance(**id);
+                let runs = |id: &&NodeId| {
+                    state.is_active(**id) && !state.broker_flags(**id).is_in_maintenance()
+                };
                 for id in partition.offline.iter().filter(runs) {
                     let replica = (topic.id, index, *id);
                     let since_ms = before.get(&replica).copied().unwrap_or(now_ms);

@@ -16,12 +16,10 @@ mod spread;
 mod timers;
 
 use super::super::migration::OldRule;
-use super::super::response::{Refusal, RefusalKind};
-use super::super::validated::conflict;
+use super::super::response::{Refusal, RefusalKind, conflict};
 use super::super::{AlterReassignments, Delta, State, reassignments, succession};
-use super::disks::Disk;
-use super::plan::Sizes;
-use super::run::Move;
+use super::sizes::Sizes;
+use super::stored::{Disk, Downtime, Move};
 use moves::Planner;
 use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 use purlin_base::types::NodeId;
@@ -33,26 +31,6 @@ use timers::Timers;
 
 /// Milliseconds between two rounds of shedding, in which the node deletes the moved replicas.
 pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
-
-/// The replicated state. The order of variants and fields here is the stored format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::state) struct Healing {
-    /// See [`super::super::migration`].
-    pub(in crate::state) on_by_default: bool,
-    absences: BTreeMap<NodeId, Downtime>,
-    pub(super) disks: BTreeMap<NodeId, Disk>,
-}
-
-/// How long a node has been down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Downtime {
-    /// The node has been down for at least this many milliseconds, by the controllers' monotonic
-    /// clocks.
-    Down(u64),
-    /// The node has been down for longer than the timeout, or has a successor. It is being
-    /// replaced.
-    Dead,
-}
 
 /// A command of self-healing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,18 +54,20 @@ impl State {
     /// Whether the node will count as dead if it stays down. `setting` is the controller's own
     /// node timeout.
     pub(crate) fn may_replace(&self, id: NodeId, setting: Option<i64>) -> bool {
-        !self.is_in_maintenance(id) && timers::timeout_ms(self, Some(id), setting).is_some()
+        !self.broker_flags(id).is_in_maintenance()
+            && timers::timeout_ms(self, Some(id), setting).is_some()
     }
 
     /// Whether the node is down, and nobody announced that.
     fn is_missing(&self, id: NodeId) -> bool {
-        self.broker(id).is_some_and(|broker| !broker.is_active()) && !self.is_in_maintenance(id)
+        self.broker(id).is_some_and(|broker| !broker.is_active())
+            && !self.broker_flags(id).is_in_maintenance()
     }
 
     fn sheds(&self, id: NodeId) -> bool {
-        self.disk(id).is_some_and(|disk| disk.crowded && disk.sheds)
+        self.healing.disk(id).is_some_and(|disk| disk.crowded && disk.sheds)
             && self.broker(id).is_some_and(|broker| !broker.fenced)
-            && !self.is_in_maintenance(id)
+            && !self.broker_flags(id).is_in_maintenance()
             && !self.is_dead(id)
     }
 
@@ -96,7 +76,7 @@ impl State {
         let ids = self.brokers().map(|broker| broker.id);
         HealingStatus {
             node_timeout_ms: timers::timeout_ms(self, None, setting),
-            maintenance: ids.filter(|id| self.is_in_maintenance(*id)).collect(),
+            maintenance: ids.filter(|id| self.broker_flags(*id).is_in_maintenance()).collect(),
             weights: self.disk_weights(),
             ..HealingStatus::default()
         }
@@ -142,7 +122,7 @@ fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Downtime>) {
 }
 
 /// The node that may take over this one's pinned replicas.
-fn heir(state: &State, id: NodeId) -> Option<NodeId> {
+fn replacement_of(state: &State, id: NodeId) -> Option<NodeId> {
     succession::successor(state, id).filter(|_| !state.old_rules().has(OldRule::PinsStopSuccessors))
 }
 
@@ -152,7 +132,7 @@ fn is_current(one: &Move, state: &State) -> bool {
     let must_go =
         |id: &NodeId| state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id);
     let keeps_position =
-        |(old, new): (&NodeId, &NodeId)| old == new || heir(state, *old) == Some(*new);
+        |(old, new): (&NodeId, &NodeId)| old == new || replacement_of(state, *old) == Some(*new);
     (!topic.is_hard_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_position))
         && partition.leader.is_some()
         && partition.target() == one.from
@@ -266,7 +246,7 @@ impl Healer {
         let row = |node: NodeId| {
             let progress = self.progress.get(&node).filter(|_| state.is_dead(node));
             let (stage, remaining_ms) = match progress {
-                _ if state.is_in_maintenance(node) => (DownState::Maintenance, None),
+                _ if state.broker_flags(node).is_in_maintenance() => (DownState::Maintenance, None),
                 Some(progress) if progress.replicas() == 0 => (DownState::Replaced, None),
                 _ if state.is_dead(node) => (DownState::Replacing, None),
                 _ => self.timers.stage(node),
@@ -279,7 +259,7 @@ impl Healer {
 
     pub(crate) fn full_disks(&self, state: &State) -> Vec<FullDisk> {
         let row = |node: NodeId| {
-            let disk = state.disk(node).filter(|disk| disk.crowded)?;
+            let disk = state.healing.disk(node).filter(|disk| disk.crowded)?;
             let progress = self.progress.get(&node).filter(|_| state.sheds(node));
             Some(FullDisk {
                 node,

@@ -5,10 +5,10 @@
 
 use super::super::super::{Partition, State, Topic, succession};
 use super::super::disks::{self, Usage};
-use super::super::plan::Sizes;
-use super::super::run::Move;
 use super::failed::Replica;
 use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
+use crate::state::rebalance::sizes::Sizes;
+use crate::state::rebalance::stored::Move;
 use purlin_admin_api::rebalance::{Blocked, Obstacle, Progress};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
@@ -80,7 +80,7 @@ impl<'a> Planner<'a> {
             is_all_tight: usage.is_all_tight(&usable),
             usage,
             progress: sources.iter().map(|id| (*id, Progress::default())).collect_tree(),
-            shares: disks::shares(usable.iter().map(|id| (*id, state.disk_size(*id)))),
+            shares: disks::shares(usable.iter().map(|id| (*id, state.healing.disk_size(*id)))),
             dead,
             sources,
             usable,
@@ -156,15 +156,19 @@ impl<'a> Planner<'a> {
         lost: NodeId,
     ) -> Result<NodeId, Delay> {
         let PartitionView { topic, index, partition } = view;
-        let heir = match view.obstacle() {
+        let replacement_of = match view.obstacle() {
             None => None,
-            Some(Obstacle::Pinned) => {
-                Some(super::heir(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?)
-            }
+            Some(Obstacle::Pinned) => Some(
+                super::replacement_of(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?,
+            ),
             Some(obstacle) => return Err(Delay::Blocked(obstacle)),
         };
         let successor = succession::successor(self.state, lost);
-        let spare = self.usable.iter().copied().filter(|id| heir.is_none_or(|heir| heir == *id));
+        let spare = self
+            .usable
+            .iter()
+            .copied()
+            .filter(|id| replacement_of.is_none_or(|replacement_of| replacement_of == *id));
         let spare: Vec<NodeId> =
             spare.filter(|id| !to.contains(id) && !partition.offline.contains(id)).collect();
         if spare.is_empty() {
@@ -201,7 +205,8 @@ impl<'a> Planner<'a> {
     /// whether a move is in flight.
     pub(super) fn shed(&mut self, node: NodeId, is_due: bool) -> bool {
         let is_moving = |this: &Self| this.progress.get(&node).is_some_and(|one| one.moving > 0);
-        let Some(disk) = self.state.disk(node).filter(|_| is_due && !is_moving(self)) else {
+        let Some(disk) = self.state.healing.disk(node).filter(|_| is_due && !is_moving(self))
+        else {
             return is_moving(self);
         };
         // The goal is a little lower, because the report of the other files may be out of date.

@@ -4,10 +4,10 @@
 //! dead. In a mass outage the timers stop at half the timeout, so that nodes which boot later than
 //! the others still have the second half. A node that has a successor is dead at once.
 
-use super::super::super::configs::ConfigResource;
 use super::super::super::{State, migration, succession};
-use super::Downtime;
 use crate::limits::rebalance::SETTLE_MS_MAX;
+use crate::state::configs::ConfigResource;
+use crate::state::rebalance::stored::Downtime;
 use purlin_admin_api::rebalance::DownState;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;

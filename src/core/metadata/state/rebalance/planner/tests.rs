@@ -1,7 +1,7 @@
 //! Properties of the planner on seeded random clusters, and examples with exact move counts.
 
 use super::*;
-use crate::state::record::fingerprint;
+use crate::state::record_format::fingerprint;
 
 const GB: u64 = 1_000_000_000;
 

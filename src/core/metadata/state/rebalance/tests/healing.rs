@@ -2,11 +2,11 @@
 
 mod racks;
 
-use super::super::super::record::fingerprint;
 use super::super::super::{AdmitNode, succession};
 use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
 use crate::state::rebalance::heal::SHED_PAUSE_MS;
+use crate::state::record_format::fingerprint;
 use purlin_admin_api::rebalance::{DownNode, DownState, Obstacle, Progress};
 use purlin_settings::broker::{
     CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,
@@ -120,7 +120,7 @@ impl Cluster {
             let free = (total - other - logs) * GB;
             let mut disk = Disk::measured(self.state(), id, used, free, self.settings.1);
             disk.log_bytes = logs * GB;
-            if disk.is_news(self.state(), id) {
+            if disk.needs_report(self.state(), id) {
                 self.world.change(Change::Heal(Heal::Disk(id, disk)));
             }
         }
@@ -128,7 +128,7 @@ impl Cluster {
             self.world.change(Change::Heal(change));
         }
         let state = self.state().clone();
-        self.healer.note_racks(&state, state.rebalances_on_join(self.world.auto()));
+        self.healer.note_racks(&state, state.rebalancing().starts_on_join(self.world.auto()));
         if self.healer.has_work(&state)
             && let Some(change) = self.healer.plan(now_ms, &state, &sizes)
             && let Heal::Moves(moves) | Heal::Spread(moves) = &change
@@ -140,7 +140,7 @@ impl Cluster {
             }
         }
         let state = self.state().clone();
-        let automatic = state.rebalances_on_join(self.world.auto())
+        let automatic = state.rebalancing().starts_on_join(self.world.auto())
             && !is_rebuilding(&self.healer.down_nodes(&state));
         match self.world.driver.next(now_ms, &state, automatic) {
             Action::Wait => {}

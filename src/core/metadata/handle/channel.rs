@@ -1,0 +1,93 @@
+//! This node's calls to the controller, and the wait until their entries are applied here.
+
+use crate::Error;
+use crate::controller::{ControlCall, ControlResponse, ControllerClient};
+use crate::limits::METADATA_PROPOSALS_MAX;
+use crate::raft::Voter;
+use crate::state::Response;
+use purlin_base::types::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// Bounds the calls in flight, and refuses all of them once this node has diverged.
+pub(super) struct ControllerChannel {
+    client: ControllerClient,
+    voter: Arc<Voter>,
+    /// Limits the calls to the controller that are in flight.
+    calls: Semaphore,
+}
+
+impl ControllerChannel {
+    pub(super) fn new(client: ControllerClient, voter: Arc<Voter>) -> Self {
+        Self { client, voter, calls: Semaphore::new(METADATA_PROPOSALS_MAX) }
+    }
+
+    /// Sends the only call that a diverged node may make. Returns whether the controller took it.
+    pub(super) async fn send_divergence(&self, within: Duration) -> bool {
+        let call = ControlCall::Diverged(self.client.proposer.node_id);
+        self.client.send_request(call, within).await.is_ok()
+    }
+
+    /// Whether another node confirms in time that its replicas reflect `applied_count` entries.
+    pub(super) async fn query_taken_up(
+        &self,
+        node: NodeId,
+        applied_count: u64,
+        within: Duration,
+    ) -> bool {
+        let Ok(_permit) = self.calls.try_acquire() else { return false };
+        self.client.query_taken_up(node, applied_count, within).await
+    }
+
+    /// Makes a call that proposes an entry, and waits until the entry is applied here.
+    pub(super) async fn commit(
+        &self,
+        call: ControlCall,
+        within: Duration,
+    ) -> Result<Response, Error> {
+        let deadline = Instant::now() + within;
+        match self.send_request(call, within).await? {
+            ControlResponse::Proposed { response, applied_count } => {
+                self.wait_applied(applied_count, deadline).await?;
+                Ok(response)
+            }
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    pub(super) async fn send_request(
+        &self,
+        call: ControlCall,
+        within: Duration,
+    ) -> Result<ControlResponse, Error> {
+        if let Some(reason) = self.voter.divergence() {
+            return Err(Error::Failed(reason));
+        }
+        // Heartbeats need no permit: they come one at a time, and a backlog must not get the node
+        // fenced.
+        let counts = !matches!(call, ControlCall::Heartbeat(_));
+        let permit = counts.then(|| self.calls.try_acquire()).transpose();
+        let _permit = permit.map_err(|_| Error::Overloaded)?;
+        self.client.send_request(call, within).await
+    }
+
+    /// Waits until so many entries are applied here.
+    pub(super) async fn wait_applied(
+        &self,
+        applied_count: u64,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let began = Instant::now();
+        let applied = self.client.proposer.publisher.wait_applied(applied_count);
+        tokio::time::timeout_at(deadline, applied).await.map_err(|_| {
+            let waited_ms = began.elapsed().as_millis();
+            Error::Timeout(u64::try_from(waited_ms).unwrap_or(u64::MAX))
+        })
+    }
+}
+
+pub(super) fn unexpected_response(response: &ControlResponse) -> Error {
+    Error::Unknown(format!("unexpected response from the controller: {response:?}"))
+}

@@ -1,0 +1,38 @@
+//! The configs with which an operator keeps leaders or replicas away from one broker.
+
+use super::configs::ConfigMap;
+use purlin_settings::broker::{CORDONED_LOG_DIRS, DRAIN, MAINTENANCE};
+use purlin_settings::{Key, Only, PerBroker};
+
+/// A view of one broker's own configs. The cluster's defaults do not count.
+#[derive(Debug, Clone, Copy)]
+pub struct BrokerFlags<'a>(Option<&'a ConfigMap>);
+
+impl<'a> BrokerFlags<'a> {
+    pub(super) fn new(configs: Option<&'a ConfigMap>) -> Self {
+        Self(configs)
+    }
+
+    /// Whether the broker is being drained (`purlin.drain` or `purlin.maintenance`): it leads
+    /// nothing that another in-sync replica can lead.
+    #[must_use]
+    pub fn is_draining(self) -> bool {
+        self.is_set(DRAIN) || self.broker_flags().is_in_maintenance()
+    }
+
+    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its
+    /// own.
+    #[must_use]
+    pub fn is_cordoned(self) -> bool {
+        CORDONED_LOG_DIRS.has(&Only(self.0), "*")
+    }
+
+    /// Whether the broker's downtime was announced, so that it is not replaced.
+    pub(crate) fn is_in_maintenance(self) -> bool {
+        self.is_set(MAINTENANCE)
+    }
+
+    fn is_set(self, flag: Key<bool, PerBroker>) -> bool {
+        flag.given(&Only(self.0)) == Some(true)
+    }
+}

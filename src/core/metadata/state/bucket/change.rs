@@ -1,0 +1,193 @@
+//! The commands that change the bucket's state, and the comparison that finds heads to adopt.
+//!
+//! Commands are stored, so the order of their fields and variants is a format.
+
+use super::DeletedTier;
+use crate::state::configs::{ConfigResource, tier};
+use crate::state::delta::Delta;
+use crate::state::migration::OldRule;
+use crate::state::model::{State, Topic};
+use crate::state::receipts::Receipts;
+use crate::state::{receipts, sweep};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::tier::{Effects, Head, Pointer, Tier};
+use purlin_base::types::{ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How many claims of the bucket count as this cluster's. A delayed write can bring back an earlier
+/// one.
+const BUCKET_CLAIMS_KEPT: usize = 512;
+
+/// How many deleted topics can wait for the removal of their objects. The objects of any further
+/// topic stay in the bucket.
+const DELETED_TIERS_MAX: usize = 10_000;
+
+/// A partition's head in the bucket that is newer than the metadata, and is to be taken over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adoption {
+    topic: TopicId,
+    index: PartitionIndex,
+    pointer: Pointer,
+    start: Offset,
+}
+
+/// A command that concerns the bucket. Repeating one changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Precedes the write of `new` over `found`. Until that succeeds, both must count.
+    Claim {
+        found: Option<u64>,
+        new: u64,
+    },
+    BeginGrace(Vec<TopicId>, TimestampMs),
+    /// The objects of these deleted topics are gone.
+    Collected(Vec<TopicId>),
+    Adopt(Vec<Adoption>),
+    Leave(ClusterId),
+    /// Precedes the write of a restore point.
+    Point(u64),
+    CutOff(NodeId, bool),
+    /// Records what the bucket holds of these topics, before their records are deleted.
+    Receipts(Receipts),
+    /// The grace period of the deletions up to this time is over.
+    ForgetReceipts(TimestampMs),
+}
+
+/// How the heads in a bucket differ from the metadata.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    pub adoptions: Vec<Adoption>,
+    pub effects: Effects,
+    /// The topics that this history lacks, by id.
+    pub unknown: BTreeMap<TopicId, String>,
+    /// The topics that are not tiered here, or have too few partitions.
+    pub unfit: BTreeMap<TopicId, String>,
+}
+
+impl Comparison {
+    /// How to get a topic that is not adopted.
+    pub fn advice(url: &str, prefix: ClusterId, topic: &str) -> String {
+        format!(
+            "topic '{topic}' stays in the bucket; to load it: purlin cluster restore {url}/{prefix} --at now --topic {topic} --as NAME"
+        )
+    }
+
+    pub fn of(state: &State, heads: BTreeMap<(TopicId, PartitionIndex), Head>) -> Self {
+        let mut found = Self::default();
+        for ((id, index), Head { pointer, start, topic: facts, .. }) in heads {
+            match state.topic_by_id(id) {
+                None if state.bucket.deleted.contains_key(&id) => {}
+                None => drop(found.unknown.insert(id, facts.name)),
+                Some(topic) if pointer.manifest.generation <= topic.bounds(index).generation() => {}
+                Some(topic)
+                    if topic.partition(index).is_none() || !tier::is_tiered(state, &topic.name) =>
+                {
+                    found.unfit.insert(id, facts.name);
+                }
+                Some(topic) => {
+                    let name = &topic.name;
+                    let end = pointer.end;
+                    let own = topic.bounds(index);
+                    let from =
+                        own.pointer().map_or(own.start(), |pointer| pointer.end.max(own.start()));
+                    found
+                        .effects
+                        .replaced
+                        .entry(name.to_string())
+                        .or_default()
+                        .insert(index.0, from..end);
+                    found.effects.sentences.push(format!(
+                        "{name}-{index} takes the offsets below {end} from the bucket"
+                    ));
+                    found.adoptions.push(Adoption { topic: id, index, pointer, start });
+                }
+            }
+        }
+        found
+    }
+}
+
+pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
+    let bucket = Arc::make_mut(&mut state.bucket);
+    match change {
+        Change::Claim { found, new } => {
+            bucket.claims.retain(|claim| Some(*claim) != found && *claim != new);
+            bucket.claims.extend(found.into_iter().chain([new]));
+            bucket.claims.drain(..bucket.claims.len().saturating_sub(BUCKET_CLAIMS_KEPT));
+        }
+        Change::Point(id) => bucket.point = id,
+        Change::Receipts(deletions) => receipts::note(state, deletions),
+        Change::ForgetReceipts(time) => receipts::forget_until(state, time),
+        Change::CutOff(node, is_cut_off) => {
+            bucket.cut_off.retain(|other| *other != node && state.nodes.get(*other).is_some());
+            bucket.cut_off.extend(is_cut_off.then_some(node));
+            // The delta wakes the controller, which moves the leaders.
+            delta.brokers.extend(state.broker(node).map(|broker| broker.id));
+        }
+        Change::BeginGrace(topics, now) => {
+            for id in topics {
+                bucket
+                    .deleted
+                    .entry(id)
+                    .and_modify(|deleted| deleted.since = deleted.since.or(Some(now)));
+            }
+        }
+        Change::Collected(topics) => topics.iter().for_each(|id| drop(bucket.deleted.remove(id))),
+        Change::Leave(prefix) if bucket.prefix == Some(prefix) => {}
+        Change::Leave(prefix) => *bucket = bucket.moved(Some(prefix)),
+        Change::Adopt(adoptions) => {
+            for one in adoptions {
+                // Both histories may have used the same leader epochs, so no local record counts.
+                adopt(state, one, one.pointer.end, delta);
+            }
+        }
+    }
+}
+
+/// Adopts heads of this history, which the survivor of a forced recovery has missed.
+pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
+    for one in adoptions {
+        adopt(state, *one, one.start, &mut Delta::default());
+    }
+}
+
+fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
+    let (topic, mut partition) = sweep::by_id(state, one.topic, one.index).ok()?;
+    let before = topic.bounds(one.index);
+    let pointer = one.pointer;
+    (pointer.manifest.generation > before.generation()).then_some(())?;
+    let tier = Tier {
+        generation: pointer.manifest.generation,
+        start: one.start.max(before.start()),
+        evicted_max_timestamp: pointer.max_timestamp,
+        pointer: Some(pointer),
+    };
+    let after = before.merged(LogBounds {
+        log_start: local_start.max(one.start),
+        tier: Some(tier),
+        ..before
+    });
+    state.topics.get_mut(&topic.name)?.bounds.insert_mut(one.index, after);
+    // A leader fits its log to the tier when it enters an epoch.
+    partition.leader_epoch = partition.leader_epoch.max(pointer.manifest.leader_epoch).next();
+    partition.partition_epoch = partition.partition_epoch.next();
+    sweep::put(state, delta, &topic, vec![(one.index, partition)]);
+    Some(())
+}
+
+/// Records a deleted topic that may have objects. Call it before the topic's configs are removed.
+pub(in crate::state) fn note_deleted(state: &mut State, topic: &Topic) {
+    let may_have_objects = topic.has_tier() || tier::is_tiered(state, &topic.name);
+    let is_listed = may_have_objects && !state.old_rules().has(OldRule::DeletedTiersUnlisted);
+    if is_listed && state.bucket.deleted.len() < DELETED_TIERS_MAX {
+        let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
+        let deleted = DeletedTier {
+            name: topic.name.clone(),
+            deletes_attached: tier::deletes_attached(configs),
+            since: None,
+        };
+        Arc::make_mut(&mut state.bucket).deleted.insert(topic.id, deleted);
+    }
+}

@@ -1,0 +1,64 @@
+//! The rule of an election that keeps a running leader, unless an approved transfer replaces it.
+
+use super::Transfer;
+use crate::state::election::Election;
+use crate::state::{Partition, Refusal, RefusalKind};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+
+impl Election<'_> {
+    /// The election of one partition, which an approved transfer may name.
+    pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
+        Self { partition_id: Some((topic_id, partition)), ..*self }
+    }
+
+    /// The replica that must lead after this change, whatever the other rules prefer.
+    pub(in crate::state) fn required_leader(
+        &self,
+        partition: &Partition,
+        before: &Partition,
+        excluded: &[NodeId],
+    ) -> Option<NodeId> {
+        let incumbent = self.incumbent(partition, before)?;
+        if let Some(chosen) = partition.leader.filter(|id| self.is_approved(before, *id)) {
+            return Some(chosen);
+        }
+        let mut free = partition.clone();
+        self.settle_under(None, &mut free, before, excluded);
+        let is_allowed = |id| id == incumbent || self.is_approved(before, id);
+        (!free.leader.is_some_and(is_allowed)).then_some(incumbent)
+    }
+
+    /// Refuses an item of a command that needs `successor` to lead, if the leader must stay.
+    pub(in crate::state) fn check_successor(
+        &self,
+        before: &Partition,
+        successor: Option<NodeId>,
+        kind: RefusalKind,
+    ) -> Result<(), Refusal> {
+        match self.incumbent(before, before).zip(successor) {
+            Some((leader, next)) if leader != next && !self.is_approved(before, next) => {
+                let message = format!(
+                    "broker {leader} still leads, because broker {next} is not known to have its \
+                     newest records; try again when it has caught up"
+                );
+                Err(Refusal::new(kind, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The current leader, if it can go on leading and the entry carries approved transfers.
+    fn incumbent(&self, partition: &Partition, before: &Partition) -> Option<NodeId> {
+        self.statuses.approved_transfers.as_ref()?;
+        before.leader.filter(|id| self.statuses.is_active(*id) && !partition.offline.contains(id))
+    }
+
+    fn is_approved(&self, before: &Partition, successor: NodeId) -> bool {
+        let transfer =
+            self.partition_id.and_then(|(id, at)| Transfer::of(id, at, before, successor));
+        let approved_transfers = self.statuses.approved_transfers.as_ref();
+        approved_transfers
+            .zip(transfer)
+            .is_some_and(|(approved_transfers, transfer)| approved_transfers.allows(&transfer))
+    }
+}

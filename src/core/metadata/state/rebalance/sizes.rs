@@ -1,0 +1,31 @@
+//! The partitions' sizes, as the controller collects them from the nodes.
+
+use purlin_base::types::{PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+/// The size of each partition's largest replica.
+#[derive(Debug, Default)]
+pub(crate) struct Sizes {
+    bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
+    pub(super) incomplete: bool,
+}
+
+impl Sizes {
+    /// Adds one node's report, or notes that it is missing.
+    pub(crate) fn add(&mut self, report: Option<Vec<(TopicId, PartitionIndex, u64)>>) {
+        self.incomplete |= report.is_none();
+        for (topic, index, bytes) in report.into_iter().flatten() {
+            let known = self.bytes.entry((topic, index)).or_default();
+            *known = bytes.max(*known);
+        }
+    }
+
+    /// The partition's size, or `None` if no node has reported it.
+    pub(super) fn get(&self, topic: TopicId, index: PartitionIndex) -> Option<u64> {
+        self.bytes.get(&(topic, index)).copied()
+    }
+
+    pub(super) fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {
+        self.get(topic, index).unwrap_or(0)
+    }
+}
