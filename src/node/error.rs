@@ -5,7 +5,6 @@ use super::release::PREVIOUS_RELEASE;
 use purlin_base::types::ClusterId;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::version::MetadataVersion;
-use purlin_settings::broker::REMOTE_INSTANCE_CREDENTIALS;
 use purlin_settings::config;
 use std::io;
 use std::path::PathBuf;
@@ -272,10 +271,4 @@ impl Error {
             _ => 1,
         }
     }
-}
-
-/// Names the setting where a bucket's error suggests instance credentials.
-pub(crate) fn with_setting(cause: &str) -> String {
-    let advice = "allow instance credentials";
-    cause.replace(advice, &format!("{advice} with {REMOTE_INSTANCE_CREDENTIALS}=true"))
 }

@@ -8,6 +8,7 @@
 //! | `settings` | Loads the settings, runs a node with them, and reloads them |
 //! | `lifecycle` | Starts and stops everything below, in order. Begin with its `start.rs` |
 //! | `monitoring` | Reports health and metrics, and serves the admin port |
+//! | `extensions` | Holds the handles of the schema registry, mirrors, tiering and the catalog |
 //! | `endpoints` | Connects HTTP, the schema registry and other nodes' calls to the services |
 //! | `background` | Runs compaction, retention, checkpoints and other periodic work |
 //! | `replicas` | Reconciles this node's replicas with the metadata |
@@ -25,6 +26,7 @@ mod background;
 mod data_dir;
 mod endpoints;
 mod error;
+mod extensions;
 pub mod fuzz;
 pub mod image;
 mod lifecycle;

@@ -6,12 +6,14 @@ pub(crate) mod start;
 use super::Error;
 use super::background::maintenance::NodeNotices;
 use super::data_dir::DataDir;
+use super::endpoints::http::Gateway;
+use super::extensions::Extensions;
 use super::membership::broker::Broker;
-use super::monitoring::services::Services;
 use super::replicas::handover::{self, Upload};
+use super::replicas::outage::QuorumMonitor;
 use super::replicas::reconcile::Reconciler;
 use super::tasks::Task;
-use super::vitals::Phase;
+use super::vitals::{Phase, Vitals};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use purlin_base::env::shutdown::{Shutdown, Trigger};
 use purlin_base::env::spawn;
@@ -40,14 +42,18 @@ const RUNTIME_STOP_MAX: Duration = Duration::from_secs(5);
 
 const OPENING_POLL: Duration = Duration::from_millis(10);
 
-/// What a start brings up besides the runtimes.
+/// What a start brings up, and a stop has to end, besides the runtimes.
 #[derive(Debug)]
 pub(super) struct Parts {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) notices: Arc<NodeNotices>,
     pub(super) metadata: purlin_metadata::Handle,
     pub(super) broker: Arc<Broker>,
-    pub(super) services: Arc<Services>,
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) quorum: Arc<QuorumMonitor>,
+    pub(super) http: Arc<Gateway>,
+    pub(super) extensions: Extensions,
+    pub(super) registry_address: Option<SocketAddr>,
     pub(super) sockets: Arc<ClientSockets>,
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
@@ -122,12 +128,12 @@ impl RunningNode {
 
     /// The bound address of the schema registry.
     pub fn registry_address(&self) -> Option<SocketAddr> {
-        self.parts.services.registry.get()?.address
+        self.parts.registry_address
     }
 
     /// The bound address of the HTTP port.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.parts.services.http.address()
+        self.parts.http.address()
     }
 
     /// [`Self::ready_line`] without the optional ports.
@@ -223,9 +229,9 @@ impl RunningNode {
     /// When something could not be flushed or closed; the next start then recovers.
     pub fn stop(self) -> Result<(), Error> {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
-        let has_served = parts.services.vitals.is_serving();
-        let can_hand_over = has_served && !parts.services.quorum.is_without_quorum();
-        parts.services.vitals.enter(Phase::Stopping);
+        let has_served = parts.vitals.is_serving();
+        let can_hand_over = has_served && !parts.quorum.is_without_quorum();
+        parts.vitals.enter(Phase::Stopping);
         // A removed node skips the handover: it leads nothing, and would serve stale metadata
         // meanwhile.
         let is_member = parts.broker.status().borrow().gone.is_none();
@@ -233,7 +239,7 @@ impl RunningNode {
         let leaving = leave(&parts, has_served && is_member, is_saving);
         // The HTTP port's requests in progress need everything that is stopped below.
         let (flush_deadline, ()) =
-            control.block_on(async { tokio::join!(leaving, parts.services.http.stop()) });
+            control.block_on(async { tokio::join!(leaving, parts.http.stop()) });
         control.block_on(parts.metadata.resign());
         clients.begin();
         let timeout = Duration::from_millis(STOP_MS_MAX);
@@ -248,7 +254,7 @@ impl RunningNode {
                 // since.
                 let _ = tokio::time::timeout_at(
                     flush_deadline,
-                    purlin_catalog::flush(&parts.services.catalog),
+                    purlin_catalog::flush(&parts.extensions.catalog),
                 )
                 .await;
             }
@@ -263,26 +269,26 @@ impl RunningNode {
         parts.reconciler.fetchers.stop();
         let can_stop_cleanly = control.block_on(await_open_logs(&parts.reconciler));
         parts.reconciler.record_promised();
-        let mut trouble = close_logs(&parts.reconciler);
+        let mut failures = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {
-            trouble.push(format!("metadata: {error}"));
+            failures.push(format!("metadata: {error}"));
         }
-        if trouble.is_empty() && can_stop_cleanly {
+        if failures.is_empty() && can_stop_cleanly {
             parts.reconciler.record_clean_stop();
             let disk = &parts.reconciler.disk;
             if let Err(error) = checkpoint::write_clean_shutdown(disk, &parts.reconciler.logs_dir) {
-                trouble.push(error.to_string());
+                failures.push(error.to_string());
             }
         }
         data.shutdown_timeout(RUNTIME_STOP_MAX);
         control.shutdown_timeout(RUNTIME_STOP_MAX);
         // Only now may another process take the directory.
         drop(dir);
-        if trouble.is_empty() {
+        if failures.is_empty() {
             purlin_base::info!("stopped cleanly");
             Ok(())
         } else {
-            Err(Error::Unclean(trouble.join("; ")))
+            Err(Error::Unclean(failures.join("; ")))
         }
     }
 }
@@ -290,10 +296,9 @@ impl RunningNode {
 /// Moves the leaderships away, and then uploads. Others lead before the clients are sent away, so that
 /// those have somewhere to go. Returns the deadline for uploads, if this node has a bucket.
 async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant> {
-    let services = &parts.services;
-    let image = services.metadata.image();
-    let uses_bucket =
-        services.tiering.bucket().is_some() || image.topics().any(|topic| image.uses_bucket(topic));
+    let image = parts.metadata.image();
+    let uses_bucket = parts.extensions.tiering.bucket().is_some()
+        || image.topics().any(|topic| image.uses_bucket(topic));
     let upload =
         watch::Sender::new(if is_saving && uses_bucket { Upload::Held } else { Upload::Over });
     let hand_over = async {
@@ -302,18 +307,17 @@ async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant
             let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Over).await;
         }
         if may_lead {
-            handover::leave(&services.broker, &services.reconciler, &services.quorum, &upload)
-                .await;
-            handover::redirect_producers(&services.broker, &services.quorum, &parts.sockets).await;
+            handover::leave(&parts.broker, &parts.reconciler, &parts.quorum, &upload).await;
+            handover::redirect_producers(&parts.broker, &parts.quorum, &parts.sockets).await;
         }
         handover::release(&upload);
     };
     let save = async {
         let stage = *upload.subscribe().wait_for(|stage| *stage != Upload::Held).await.ok()?;
         let deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
-        let has_bucket = stage == Upload::Running && await_bucket(services, deadline).await;
+        let has_bucket = stage == Upload::Running && await_bucket(parts, deadline).await;
         if has_bucket {
-            flush_to_bucket(services, deadline).await;
+            flush_to_bucket(parts, deadline).await;
         }
         upload.send_replace(Upload::Over);
         has_bucket.then_some(deadline)
@@ -339,37 +343,36 @@ async fn await_open_logs(reconciler: &Reconciler) -> bool {
 }
 
 /// Whether this node can write to a bucket. Soon after its start, it may still be finding out.
-async fn await_bucket(services: &Services, deadline: Instant) -> bool {
-    let image = services.metadata.image();
+async fn await_bucket(parts: &Parts, deadline: Instant) -> bool {
+    let image = parts.metadata.image();
     let is_needed = image.topics().any(|topic| image.uses_bucket(topic));
-    while is_needed && services.tiering.bucket().is_none() {
-        let status = services.tiering.status();
-        let url =
-            image.tier_settings(services.broker.node_id(), &services.reconciler.statics()).url;
+    while is_needed && parts.extensions.tiering.bucket().is_none() {
+        let status = parts.extensions.tiering.status();
+        let url = image.tier_settings(parts.broker.node_id(), &parts.reconciler.statics()).url;
         let is_unusable = url.is_none() || status.problem.is_some() || status.fenced.is_some();
-        if is_unusable || services.quorum.is_without_quorum() || Instant::now() >= deadline {
+        if is_unusable || parts.quorum.is_without_quorum() || Instant::now() >= deadline {
             purlin_base::warn!("stopping without a last upload: the bucket cannot be used");
             break;
         }
         tokio::time::sleep(Duration::from_millis(LOOK_MS / 10)).await;
     }
-    services.tiering.bucket().is_some()
+    parts.extensions.tiering.bucket().is_some()
 }
 
 /// Uploads what a restore would lack, while this node still votes and is in sync.
-async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
-    let image = services.metadata.image();
+async fn flush_to_bucket(parts: &Parts, deadline: Instant) {
+    let image = parts.metadata.image();
     let is_needed =
         image.state().broker_count() > 1 && image.topics().any(|topic| image.uses_bucket(topic));
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        purlin_catalog::flush(&services.catalog).await;
+        purlin_catalog::flush(&parts.extensions.catalog).await;
         linger.await;
     };
     tokio::select! {
         () = flushed => return,
-        () = services.quorum.quorum_lost() => {}
+        () = parts.quorum.quorum_lost() => {}
         () = tokio::time::sleep_until(deadline) => {}
     }
     purlin_base::warn!("stopping before all records are in the bucket");
@@ -409,16 +412,16 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
             }
         }
     });
-    let (found, mut trouble) = closed.into_inner();
+    let (found, mut failures) = closed.into_inner();
     if let Err(error) = reconciler.shared.clear_wal() {
-        trouble.push(error.to_string());
+        failures.push(error.to_string());
     }
     if let Err(error) = reconciler.save_checkpoints(&found) {
-        trouble.push(error.to_string());
+        failures.push(error.to_string());
     }
     if reconciler.failed_count() > 0 {
         // The clean-shutdown mark would claim that their logs are intact too.
-        trouble.push(format!("{} partitions could not be opened", reconciler.failed_count()));
+        failures.push(format!("{} partitions could not be opened", reconciler.failed_count()));
     }
-    trouble
+    failures
 }

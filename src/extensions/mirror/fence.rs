@@ -302,14 +302,14 @@ fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
 
 /// The fences of all mirrors, as lines for the health findings.
 #[derive(Default)]
-pub struct Fences {
+pub(crate) struct Fences {
     pub imposed: Vec<String>,
     pub returned: Vec<String>,
     pub open: Vec<String>,
 }
 
 impl Fences {
-    pub fn of(image: &Image) -> Self {
+    pub(crate) fn of(image: &Image) -> Self {
         let mut all = Self::default();
         for (mirror, fence, text) in sentences(image) {
             let list = match fence {

@@ -19,7 +19,8 @@
 //! | `records` | The copy of the records |
 //! | `sync` | The copy of everything else |
 //! | `control`, [`fence`], [`history`] | Rounds, cut-overs and their safeguards |
-//! | [`commands`], [`peers`], `supervisor` | The entry points |
+//! | [`commands`], `peers`, `health` | Requests, calls between nodes, findings and metrics |
+//! | `supervisor` | The entry point, [`start`] |
 //!
 //! Invariants:
 //! - Records are appended, and the log start is raised, only while the source's log is known to
@@ -32,10 +33,11 @@ pub mod commands;
 mod control;
 mod error;
 pub mod fence;
+mod health;
 pub mod history;
 mod limits;
 mod node;
-pub mod peers;
+mod peers;
 mod readiness;
 mod records;
 pub mod site;
@@ -45,3 +47,4 @@ mod supervisor;
 mod sync;
 
 pub use node::Node;
+pub use supervisor::start;

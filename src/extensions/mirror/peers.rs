@@ -12,7 +12,7 @@ use purlin_base::env::spawn;
 use purlin_rpc::{Declined, Message as _, Payload};
 use std::sync::Arc;
 
-pub async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
+pub(crate) async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
     let named: Named = request.decode()?;
     node.host.peers.serve(named.limit(), respond(Task::new(node, &named.0), named.1)).await
 }

@@ -223,7 +223,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
 }
 
 /// Describes every mirror, without the rows of its partitions.
-pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
+pub(crate) async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
     let tasks: Vec<_> =
         node.image().state().mirrors().all().map(|(name, _)| Task::new(node, name)).collect();
     let mut all: Vec<_> =
@@ -237,7 +237,7 @@ pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
 /// The state of all mirrors, as far as one node knows it without asking others. The lists of text
 /// are lines for the health findings.
 #[derive(Default)]
-pub struct Overview {
+pub(crate) struct Overview {
     /// The lag, by mirror and topic.
     pub lags: BTreeMap<[String; 2], Lag>,
     pub bytes: Vec<([String; 1], u64)>,
@@ -250,7 +250,7 @@ pub struct Overview {
 }
 
 impl Overview {
-    pub fn of(node: &Arc<Node>) -> Self {
+    pub(crate) fn of(node: &Arc<Node>) -> Self {
         let image = node.image();
         let mut all = Self::default();
         for (name, mirror) in image.state().mirrors().all() {

@@ -1,18 +1,26 @@
-//! Assembles a node's part in mirrors, and keeps its copiers and directors running.
+//! Starts a node's part in mirrors, serves its requests, and keeps its copiers and directors running.
 
+use super::api::Description;
 use super::control::director;
 use super::node::{Node, Task, on_thread};
-use super::peers;
 use super::records::copier;
+use super::{commands, health, peers, status};
 use futures::FutureExt;
+use futures::future::BoxFuture;
+use purlin_admin_api::health::Finding;
 use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::metrics::Page;
 use purlin_base::types::TimestampMs;
 use purlin_broker::handles::Handles;
 use purlin_metadata::Image;
 use purlin_metadata::state::mirror::{Intake, Settings};
+use purlin_rpc::{Declined, Payload};
+use purlin_security::access::Session;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
@@ -20,16 +28,61 @@ enum Role {
     Director { is_closed: bool, is_paused: bool },
 }
 
+/// Starts this node's part in all mirrors, on the current runtime.
+///
+/// The handle serves calls at once. Copying begins when `ready` turns true, and ends with the
+/// node's shutdown.
+pub fn start(
+    host: &Arc<Handles>,
+    registry: &Arc<purlin_registry::Registry>,
+    mut ready: watch::Receiver<bool>,
+) -> (Arc<Node>, JoinHandle<Option<()>>) {
+    let node = Node::with_server(Arc::clone(host), Arc::clone(registry), |node, request| {
+        Box::pin(peers::serve_peer(node, request))
+    });
+    let running = Arc::clone(&node).run(host.stop.clone());
+    let task = spawn::spawn("mirrors", async move {
+        let is_ready = ready.wait_for(|is_ready| *is_ready).await.is_ok();
+        if is_ready {
+            running.await;
+        }
+    });
+    (node, task)
+}
+
 impl Node {
-    pub fn new(host: Arc<Handles>, registry: Arc<purlin_registry::Registry>) -> Arc<Self> {
-        Self::with_server(host, registry, |node, request| {
-            Box::pin(peers::serve_peer(node, request))
-        })
+    /// Serves another node's call.
+    pub async fn serve_peer(self: &Arc<Self>, request: &Payload) -> Result<Payload, Declined> {
+        peers::serve_peer(self, request).await
+    }
+
+    /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
+    pub fn serve_command(
+        self: &Arc<Self>,
+        session: Arc<Session>,
+        json: &[u8],
+    ) -> BoxFuture<'static, Vec<u8>> {
+        commands::serve(self, session, json)
+    }
+
+    /// Describes every mirror, with the figures of all nodes.
+    pub async fn describe_all(self: &Arc<Self>) -> Vec<Description> {
+        status::describe_all(self).await
+    }
+
+    /// The findings about mirrors on this node.
+    pub fn findings(self: &Arc<Self>) -> Vec<Finding> {
+        health::copy_findings(self).chain(health::failover_findings(&self.image())).collect()
+    }
+
+    /// Adds the metrics of mirrors to `out`.
+    pub fn export_metrics(self: &Arc<Self>, out: &mut Page) {
+        health::export_metrics(self, out);
     }
 
     /// Runs the copier and director threads that the metadata calls for, and restarts a thread when
     /// its mirror's settings change.
-    pub async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+    async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let mut running: Vec<(_, oneshot::Receiver<()>)> = Vec::new();
         loop {
             let image = self.image();

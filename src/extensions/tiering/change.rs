@@ -1,7 +1,7 @@
 //! Builds the next manifest of a partition's tier, stores it and commits it.
 
-use super::fence::Intent;
 use super::policy::Expiry;
+use super::proof::Intent;
 use super::{Error, Tiering};
 
 use bytes::Bytes;
@@ -68,7 +68,7 @@ impl<'a> Target<'a> {
     /// Checks that this cluster still holds the bucket. Call it before every write and deletion.
     pub(super) async fn permit(&self) -> Result<(), Error> {
         let intent = Intent::Write(Some(self.home.topic));
-        self.tiering.fence.permit(self.tiering, self.prefix, intent).await
+        self.tiering.permit(self.prefix, intent).await
     }
 
     /// Whether no other copy of the cluster objects. Check it before deleting records or manifests.

@@ -1,15 +1,10 @@
 //! Batches the changes of log bounds from all partitions of a node into shared Raft entries.
 
-use super::{Error, Proposal, Quorum, Tiering};
+use super::{Error, Proposal, Quorum};
 use crate::limits::ROUNDS_MAX;
-use purlin_base::env::spawn;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 
-use purlin_base::types::LeaderEpoch;
-use purlin_base::types::bounds::LogBounds;
-use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use purlin_replication::partition::Partition;
-use std::sync::Arc;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -51,33 +46,5 @@ impl Commits {
         let limit = Duration::from_millis(3 * METADATA_PROPOSAL_TIMEOUT_MS);
         let result = tokio::time::timeout(limit, call).await.ok().flatten();
         result.unwrap_or_else(|| Err("timed out".to_owned())).map_err(Error::Metadata)
-    }
-}
-
-impl Tiering {
-    /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips
-    /// those of a deposed leader, so the caller has to check the result.
-    pub(super) async fn commit(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-        bounds: &[Bound],
-    ) -> Result<LogBounds, Error> {
-        let topic = partition.topic_id();
-        let index = partition.topic_partition().partition;
-        let advances = bounds.iter().flat_map(|bound| {
-            Advance::new(topic, index, epoch, *bound)
-                .with_commit(|start| partition.commits().commit_deleted_by(start))
-        });
-        self.commits.submit(advances.collect()).await?;
-        let image = self.metadata.image();
-        let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
-        let partition = Arc::clone(partition);
-        let adopt = move || {
-            partition.history().set_bounds(decided);
-            partition.history().adopt_log_start();
-        };
-        spawn::blocking("local retention", adopt).await;
-        Ok(decided)
     }
 }

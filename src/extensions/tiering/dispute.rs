@@ -8,19 +8,16 @@
 //! Invariant: a node deletes no records from the bucket until the notice that it found at its start
 //! has passed, or while the bucket has another copy's dispute.
 
-use super::fence::Intent;
+use super::competitors::{NOTICE_MS_MAX, dispute_name};
+use super::proof::Intent;
 use super::{Error, Tiering};
 use crate::limits::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
-use purlin_base::env::sync::Mutex;
 use purlin_base::types::ClusterId;
 use purlin_metadata::state::bucket::Change;
 use purlin_remote::{Store, format};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-/// The length of the notice, unless half of the grace period is shorter.
-const NOTICE_MS_MAX: u64 = 240_000;
 
 /// How many times the claim is read within one notice, so that some reads may fail.
 const WATCHES_PER_NOTICE: u64 = 4;
@@ -42,54 +39,6 @@ enum Found {
     Own(Dispute),
     /// The dispute is another copy's, or cannot be decoded.
     Foreign,
-}
-
-/// What this node knows of other copies that need the bucket.
-#[derive(Debug, Default)]
-pub(super) struct CompetingClusters(Mutex<Known>);
-
-#[derive(Debug, Default)]
-struct Known {
-    notice_ends: Option<Instant>,
-    is_disputed: bool,
-    /// When the dispute was last looked for.
-    read: Option<Instant>,
-    /// The notice in the bucket, as this node last saw it.
-    stated_ms: u64,
-    /// The number in this history's dispute, as this node last wrote or saw it.
-    own: Option<u64>,
-}
-
-impl CompetingClusters {
-    /// Holds back deletions for at least `ms` from now, up to `NOTICE_MS_MAX`.
-    pub(super) fn give_notice(&self, ms: u64) {
-        let mut known = self.0.lock();
-        let ends = Instant::now() + Duration::from_millis(ms.min(NOTICE_MS_MAX));
-        known.notice_ends = known.notice_ends.max(Some(ends));
-    }
-
-    fn notice_left_ms(&self) -> u64 {
-        let left = |ends: Instant| ends.saturating_duration_since(Instant::now()).as_millis();
-        self.0.lock().notice_ends.map_or(0, left) as u64
-    }
-
-    pub(super) fn is_disputed(&self) -> bool {
-        self.0.lock().is_disputed
-    }
-
-    /// Whether deletions have to wait, as far as is known without a request.
-    pub(super) fn hold_deletions(&self) -> bool {
-        self.is_disputed() || self.notice_left_ms() > 0
-    }
-
-    /// Resets the state when the cluster moves to a new prefix, which no other copy uses.
-    pub(super) fn forget(&self) {
-        *self.0.lock() = Known::default();
-    }
-}
-
-pub(super) fn name(prefix: ClusterId) -> String {
-    format!("{prefix}/dispute")
 }
 
 impl Tiering {
@@ -131,7 +80,7 @@ impl Tiering {
         if self.competitors.hold_deletions() {
             return Ok(false);
         }
-        self.fence.permit(self, prefix, Intent::Write(None)).await?;
+        self.permit(prefix, Intent::Write(None)).await?;
         let read = self.competitors.0.lock().read;
         if read.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
             self.read_dispute(&self.store()?, prefix).await?;
@@ -140,7 +89,7 @@ impl Tiering {
     }
 
     async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<Found, Error> {
-        let Some(bytes) = store.get(&name(prefix)).await? else { return Ok(Found::None) };
+        let Some(bytes) = store.get(&dispute_name(prefix)).await? else { return Ok(Found::None) };
         let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(Found::Foreign) };
         let is_own = || self.metadata.image().state().bucket().made(dispute.number);
         if !is_own() && !self.competitors.is_disputed() {
@@ -199,7 +148,9 @@ impl Tiering {
             self.decide(Change::Claim { found: None, new: number }).await?;
             self.competitors.0.lock().own = Some(number);
         }
-        Ok(store.put(&name(prefix), vec![format::seal(&Dispute { number, is_lasting })]).await?)
+        Ok(store
+            .put(&dispute_name(prefix), vec![format::seal(&Dispute { number, is_lasting })])
+            .await?)
     }
 
     /// Removes this history's dispute, once it has the bucket again. A later copy would take that
@@ -210,7 +161,7 @@ impl Tiering {
         prefix: ClusterId,
     ) -> Result<(), Error> {
         if let Found::Own(_) = self.find_dispute(store, prefix).await? {
-            store.remove(&[name(prefix)]).await?;
+            store.remove(&[dispute_name(prefix)]).await?;
         }
         self.competitors.0.lock().own = None;
         Ok(())
@@ -239,9 +190,10 @@ impl Tiering {
     pub(super) async fn concede(&self, store: &Store, left: ClusterId) {
         let Some(own) = self.competitors.0.lock().own else { return };
         let removal = async {
-            let found = store.get(&name(left)).await?.and_then(|bytes| format::unseal(&bytes));
+            let found =
+                store.get(&dispute_name(left)).await?.and_then(|bytes| format::unseal(&bytes));
             if found.is_some_and(|dispute: Dispute| dispute.number == own && !dispute.is_lasting) {
-                store.remove(&[name(left)]).await?;
+                store.remove(&[dispute_name(left)]).await?;
             }
             Ok::<_, Error>(())
         };
@@ -267,7 +219,7 @@ impl Tiering {
             }
             last = Instant::now();
             let read = async {
-                self.fence.permit(self, prefix, Intent::Watch).await?;
+                self.permit(prefix, Intent::Watch).await?;
                 self.read_dispute(store, prefix).await?;
                 // A shorter notice is not stated yet, since nodes that start now must wait too.
                 if self.competitors.hold_deletions() {

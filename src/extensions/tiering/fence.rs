@@ -5,68 +5,36 @@
 //! cluster whose metadata has diverged from this one's.
 
 use super::adopt::check_replacement;
-use super::{Error, Tiering, dispute};
+use super::competitors::dispute_name;
+use super::proof::{Intent, Proof};
+use super::{Error, Tiering};
 use crate::limits::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use purlin_base::types::ClusterId;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};
-use purlin_base::types::{ClusterId, TopicId};
 use purlin_broker::kafka::tiered_storage::LOOKUPS_MAX;
-use purlin_metadata::Image;
 use purlin_metadata::state::bucket::{Change, Comparison};
 use purlin_remote::{Store, format, heads};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// The most heads that one metadata entry adopts.
 const ADOPTIONS_MAX: usize = 1_000;
 
-/// This node's evidence that the bucket is not ahead.
-#[derive(Debug, Default)]
-pub(super) struct Fence(Mutex<Option<Proof>>);
-
-#[derive(Debug)]
-struct Proof {
-    claimed: Instant,
-    /// The metadata before that claim.
-    image: Arc<Image>,
-    checked: Instant,
-    /// The last failed request. Callers that waited for it get the same error.
-    failure: Option<(Instant, purlin_remote::Error)>,
-}
-
-/// What is about to happen under a prefix.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Intent {
-    Read,
-    /// Records are waiting for their upload. An old claim is renewed, so that a copy of the cluster
-    /// made meanwhile cannot upload first.
-    Wait,
-    /// Local records will be evicted. The claim is always read anew, because the last uploads may
-    /// have gone to an empty mount point.
-    Evict,
-    Write(Option<TopicId>),
-    /// The caller only checks whether another copy has taken the bucket.
-    Watch,
-    /// The caller only checks whether this node can write.
-    Probe,
-}
-
 fn is_older(time: Instant, ms: u64) -> bool {
     time.elapsed() >= Duration::from_millis(ms)
 }
 
-impl Fence {
+impl Tiering {
     /// Compares all heads with the metadata, and claims the bucket.
-    pub(super) async fn prove(&self, tiering: &Tiering, store: &Store) -> Result<(), Error> {
-        let mut proof = self.0.lock().await;
+    pub(super) async fn prove_claim(&self, store: &Store) -> Result<(), Error> {
+        let mut proof = self.proof.lock().await;
         *proof = None;
-        let prefix = tiering.metadata.image().bucket_prefix();
+        let prefix = self.metadata.image().bucket_prefix();
         let listed = heads::generations(store, &format!("{prefix}/heads")).await?;
-        tiering.commits.submit(Vec::new()).await?;
-        let image = tiering.metadata.image();
+        self.commits.submit(Vec::new()).await?;
+        let image = self.metadata.image();
         for ((id, index), generation) in listed {
             if let Some(topic) = image.topic_by_id(id)
                 && generation > topic.bounds(index).generation()
@@ -78,27 +46,22 @@ impl Fence {
                 )));
             }
         }
-        let found = own_claim(tiering, store, prefix).await?;
-        let notice_ms = tiering.exchange_notice(store, prefix).await?;
-        *proof = Some(claim(tiering, store, prefix, found).await?);
+        let found = own_claim(self, store, prefix).await?;
+        let notice_ms = self.exchange_notice(store, prefix).await?;
+        *proof = Some(claim(self, store, prefix, found).await?);
         let has_records = !image.state().bucket().deleted().is_empty()
             || image.topics().any(|topic| topic.has_tier() || image.has_snapshots(topic));
         if has_records {
-            tiering.competitors.give_notice(notice_ms);
+            self.competitors.give_notice(notice_ms);
         }
         Ok(())
     }
 
     /// Fails unless the bucket was this history's a moment ago.
-    pub(super) async fn permit(
-        &self,
-        tiering: &Tiering,
-        prefix: ClusterId,
-        intent: Intent,
-    ) -> Result<(), Error> {
+    pub(super) async fn permit(&self, prefix: ClusterId, intent: Intent) -> Result<(), Error> {
         let requested_at = Instant::now();
-        let mut proof = self.0.lock().await;
-        let store = tiering.store()?;
+        let mut proof = self.proof.lock().await;
+        let store = self.store()?;
         let proof = proof
             .as_mut()
             .filter(|proof| proof.image.bucket_prefix() == prefix)
@@ -125,14 +88,12 @@ impl Fence {
             return Ok(());
         }
         let begun = Instant::now();
-        let result = match own_claim(tiering, &store, prefix).await {
-            Ok(found) if renews => {
-                claim(tiering, &store, prefix, found).await.map(|new| *proof = new)
-            }
+        let result = match own_claim(self, &store, prefix).await {
+            Ok(found) if renews => claim(self, &store, prefix, found).await.map(|new| *proof = new),
             found => found.map(|_| proof.checked = begun),
         };
         match &result {
-            Err(Error::Fenced(cause)) => tiering.set_fenced(cause),
+            Err(Error::Fenced(cause)) => self.set_fenced(cause),
             Err(Error::Remote(error)) => proof.failure = Some((Instant::now(), error.clone())),
             _ => {}
         }
@@ -285,8 +246,8 @@ async fn overrule(
     prefix: ClusterId,
     is_dry_run: bool,
 ) -> Result<Effects, Error> {
-    if !is_dry_run && store.get(&dispute::name(prefix)).await?.is_some() {
-        store.remove(&[dispute::name(prefix)]).await?;
+    if !is_dry_run && store.get(&dispute_name(prefix)).await?.is_some() {
+        store.remove(&[dispute_name(prefix)]).await?;
         tiering.read_dispute(store, prefix).await?;
     }
     let sentence = "this cluster deletes in the bucket again, also records that the other copy still reads there";

@@ -4,17 +4,32 @@
 //! as too slow. It then continues for as long as the keeper polls it, and later points leave its
 //! topic out.
 
-use super::point::Copied;
 use crate::limits::POINT_ABANDONED_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::TopicId;
+use purlin_base::types::point::Saved;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// The result of a completed [`Order`](crate::Order). It travels between nodes.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Copied {
+    pub saved: Saved,
+    /// Whether compaction had left gaps in the records that its snapshot gained.
+    pub has_gaps: bool,
+}
+
+impl From<Saved> for Copied {
+    fn from(saved: Saved) -> Self {
+        Self { saved, has_gaps: false }
+    }
+}
 
 /// What a job has uploaded, in the order of its partitions.
 pub type Outcome = Result<Vec<Copied>, String>;

@@ -1,9 +1,9 @@
 //! The task that uploads, evicts and expires one partition's records during one leader epoch.
 
 use super::change::Target;
-use super::fence::Intent;
 use super::handle::{Flush, Handle, Orders, Shared};
 use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
+use super::proof::Intent;
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
 use crate::limits::{BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, SWEEP_SOON_MS};
@@ -389,7 +389,7 @@ impl Leader {
     /// Evicts and sweeps, and repairs what either finds lost. Returns whether the tier changed.
     async fn tend(&mut self, target: &Target<'_>, local: &LocalLog) -> Result<bool, Error> {
         if self.schedule.wait_ms().is_some() {
-            target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Wait).await?;
+            target.tiering.permit(target.home.cluster, Intent::Wait).await?;
         }
         let Some(pointer) = target.bounds.pointer() else {
             return self.sweep(target).await.map(|_| false);
@@ -569,7 +569,7 @@ async fn evict(
         let offsets = local.start.max(target.bounds.log_start)..upto;
         let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
-        target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Evict).await?;
+        target.tiering.permit(target.home.cluster, Intent::Evict).await?;
         if !lost.is_empty() && !Mutant::EvictedUnchecked.is_active() {
             return Ok(lost);
         }

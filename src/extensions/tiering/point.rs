@@ -3,21 +3,20 @@
 //! change.
 
 use super::change::Target;
-use super::jobs::{Begun, Jobs, Outcome};
+use super::jobs::{Begun, Copied, Outcome};
+use super::point_state::{CheckedSnapshot, CurrentPoint, Led, Points};
 use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
-use crate::limits::{FLUSH_MS_MAX, LOOK_MS, POINT_ABANDONED_MS};
+use crate::limits::LOOK_MS;
 use futures::future::try_join_all;
-use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
 use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_metadata::Image;
 use purlin_replication::partition::{Hold, Partition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a call waits for a restore point's uploads before it has to be repeated.
@@ -26,14 +25,6 @@ const POINT_POLL_MS: u64 = 1_500;
 const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
 /// The most snapshots that a node extends at once.
 const SNAPSHOTS_MAX: usize = 16;
-
-/// Identifies a partition in one leader epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Led {
-    pub topic: TopicId,
-    pub index: PartitionIndex,
-    pub epoch: LeaderEpoch,
-}
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PolledOffsets {
@@ -52,68 +43,26 @@ pub struct Order {
     pub previous: Option<Snapshot>,
 }
 
-/// The result of a completed [`Order`].
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Copied {
-    pub saved: Saved,
-    /// Whether compaction had left gaps in the records that its snapshot gained.
-    pub has_gaps: bool,
-}
-
-impl From<Saved> for Copied {
-    fn from(saved: Saved) -> Self {
-        Self { saved, has_gaps: false }
-    }
-}
-
-/// The restore point that is being taken, and this node's latest snapshots.
-#[derive(Debug, Default)]
-pub struct Points {
-    current: Mutex<Option<Current>>,
-    jobs: Jobs,
-    snapshots: Mutex<BTreeMap<Led, Known>>,
-    /// How many points were requested on this node.
-    requested: watch::Sender<u64>,
-    /// How many of those have ended, and whether the last succeeded.
-    served: watch::Sender<(u64, bool)>,
-}
-
-#[derive(Debug)]
-struct Current {
-    id: u64,
-    requested_at: Instant,
-    /// The holds that keep the cleaner from the polled offsets. `None` once the uploads have begun.
-    holds: Option<BTreeMap<Led, Hold>>,
-}
-
-/// A partition's latest snapshot, and the result of its last check.
-#[derive(Debug, Clone, Copy)]
-struct Known {
-    saved: Saved,
-    checked: Instant,
-    is_corrupt: bool,
-}
-
 /// How a partition's records get into a restore point.
 #[derive(Clone, Copy, PartialEq)]
-enum Way {
+enum SaveMode {
     Snapshot,
     Tier,
     /// The topic's configs delay or stop uploads, so a point does not wait for its records.
     Delayed,
 }
 
-fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, Way), Error> {
+fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, SaveMode), Error> {
     let partition = tiering.host.table.by_id(led.topic, led.index).ok_or(Error::Superseded)?;
     let image = tiering.metadata.image();
     let topic = image.topic_by_id(led.topic).ok_or(Error::Superseded)?;
-    let way = match image.tier_config(topic, tiering.host.node, &tiering.host.statics()) {
-        None if image.has_snapshots(topic) => Way::Snapshot,
+    let mode = match image.tier_config(topic, tiering.host.node, &tiering.host.statics()) {
+        None if image.has_snapshots(topic) => SaveMode::Snapshot,
         None => return Err(Error::Superseded),
-        Some(config) if config.copy_disabled || config.copy_lag.is_some() => Way::Delayed,
-        Some(_) => Way::Tier,
+        Some(config) if config.copy_disabled || config.copy_lag.is_some() => SaveMode::Delayed,
+        Some(_) => SaveMode::Tier,
     };
-    Ok((partition, way))
+    Ok((partition, mode))
 }
 
 fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
@@ -123,64 +72,6 @@ fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
 }
 
 impl Points {
-    /// The topic that an error of [`Self::poll_offsets`] or [`Self::save`] names. Their released RPCs carry
-    /// only the text.
-    pub fn topic_at_fault(error: &str) -> Option<&str> {
-        let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
-        index.parse::<u32>().is_ok().then_some(topic)
-    }
-
-    /// Has the cluster take a restore point. Returns whether that succeeded in time.
-    pub async fn take_now(&self) -> bool {
-        self.requested.send_modify(|count| *count += 1);
-        let ticket = *self.requested.borrow();
-        let mut served = self.served.subscribe();
-        let ended = served.wait_for(|(count, _)| *count >= ticket);
-        matches!(
-            timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await,
-            Ok(Ok(outcome)) if outcome.1
-        )
-    }
-
-    /// Waits for a call of [`Self::take_now`], and serves all calls so far with `take`.
-    pub async fn serve_requests(&self, take: impl Future<Output = bool>) {
-        let (served, _) = *self.served.borrow();
-        drop(self.requested.subscribe().wait_for(|count| *count > served).await);
-        let ticket = *self.requested.borrow();
-        let is_taken = take.await;
-        self.served.send_replace((ticket, is_taken));
-    }
-
-    /// Forgets an abandoned point, and former leaderships.
-    pub(super) fn maintain(&self, image: &Image, node: NodeId) {
-        self.end_if(|current| {
-            current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
-        });
-        self.snapshots.lock().retain(|led, _| {
-            let topic = image.topic_by_id(led.topic).filter(|topic| image.has_snapshots(topic));
-            topic
-                .and_then(|topic| topic.partition(led.index))
-                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led.epoch))
-        });
-    }
-
-    pub(super) fn snapshot(&self, led: Led) -> Option<Snapshot> {
-        self.snapshots.lock().get(&led)?.saved.snapshot
-    }
-
-    /// Makes the next point take a new snapshot.
-    pub(super) fn note_corruption(&self, led: Led) {
-        self.snapshots.lock().entry(led).and_modify(|snapshot| snapshot.is_corrupt = true);
-    }
-
-    /// What is known of a snapshot, unless it is due for a check.
-    fn checked(&self, led: Led, interval_ms: u64) -> Option<Known> {
-        let known = self.snapshots.lock().get(&led).copied();
-        known.filter(|snapshot| {
-            !snapshot.is_corrupt && snapshot.checked.elapsed() < Duration::from_millis(interval_ms)
-        })
-    }
-
     /// Returns the current offsets of these partitions. If `point` is given, their records stay
     /// available for [`Self::save`]. May wait for the disk.
     pub fn poll_offsets(
@@ -193,25 +84,26 @@ impl Points {
         let interval_ms = tiering.settings(&image).sweep_interval_ms;
         let mut holds = BTreeMap::new();
         let mut one = |led: Led| {
-            let (partition, way) = find(tiering, led)?;
-            let (cut, hold) = partition.cut(led.epoch, point.is_some() && way == Way::Snapshot)?;
+            let (partition, mode) = find(tiering, led)?;
+            let (cut, hold) =
+                partition.cut(led.epoch, point.is_some() && mode == SaveMode::Snapshot)?;
             holds.extend(hold.map(|hold| (led, hold)));
             let known = self.checked(led, interval_ms);
             let is_empty = cut.start == cut.end;
             let pointer =
                 image.topic_by_id(led.topic).and_then(|topic| topic.bounds(led.index).pointer());
             let is_saved = is_empty
-                || match way {
-                    Way::Snapshot => {
+                || match mode {
+                    SaveMode::Snapshot => {
                         known.is_some_and(|snapshot| snapshot.saved.cut.end == cut.end)
                     }
-                    Way::Tier => pointer.is_some_and(|pointer| pointer.end >= cut.end),
-                    Way::Delayed => true,
+                    SaveMode::Tier => pointer.is_some_and(|pointer| pointer.end >= cut.end),
+                    SaveMode::Delayed => true,
                 };
             Ok(PolledOffsets {
                 cut,
                 is_saved,
-                wants_check: way == Way::Snapshot && known.is_none(),
+                wants_check: mode == SaveMode::Snapshot && known.is_none(),
             })
         };
         let found = all
@@ -220,20 +112,10 @@ impl Points {
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
             let mut current = self.current.lock();
-            *current = Some(Current { id, requested_at: Instant::now(), holds: Some(holds) });
+            *current = Some(CurrentPoint { id, requested_at: Instant::now(), holds: Some(holds) });
             self.jobs.retain(Some(id));
         }
         Ok(found)
-    }
-
-    pub fn abandon(&self, point: u64) {
-        self.end_if(|current| current.id == point);
-    }
-
-    fn end_if(&self, is_over: impl FnOnce(&mut Current) -> bool) {
-        let mut current = self.current.lock();
-        current.take_if(is_over);
-        self.jobs.retain(current.as_ref().map(|current| current.id));
     }
 
     /// Starts the uploads unless they are running, and waits briefly. Returns `None` until they
@@ -270,16 +152,6 @@ impl Points {
             Ok(copied) => Ok(Some(copied?.concat())),
             Err(_) => Ok(None),
         }
-    }
-
-    /// The topics whose uploads for this point have begun, and not ended.
-    pub fn uploading(&self, point: u64) -> Vec<TopicId> {
-        self.jobs.running(point)
-    }
-
-    /// Lets the uploads of a topic outlast their point. Returns `None` until they end.
-    pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
-        self.jobs.follow(point, topic)
     }
 }
 
@@ -344,12 +216,12 @@ async fn copy(
     sweep_ms: u64,
 ) -> Result<(Copied, Option<Offset>), Error> {
     let Order { led, mut cut, previous } = order;
-    let (partition, way) = find(tiering, led)?;
+    let (partition, mode) = find(tiering, led)?;
     let target = || Target::new(tiering, &partition, led.epoch, Default::default());
-    match way {
-        _ if hold.is_some() != (way == Way::Snapshot) => Err(Error::Superseded),
-        Way::Delayed => Ok((Saved { cut, ..Saved::default() }.into(), None)),
-        Way::Snapshot => {
+    match mode {
+        _ if hold.is_some() != (mode == SaveMode::Snapshot) => Err(Error::Superseded),
+        SaveMode::Delayed => Ok((Saved { cut, ..Saved::default() }.into(), None)),
+        SaveMode::Snapshot => {
             let points = &tiering.points;
             let target = target()?;
             let follows_loss = previous.map_or(Ok(false), |previous| {
@@ -381,10 +253,13 @@ async fn copy(
                 snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.start));
             let saved = Saved { cut, snapshot, follows_loss };
             let checked = known.map_or_else(Instant::now, |known| known.checked);
-            points.snapshots.lock().insert(led, Known { saved, checked, is_corrupt: false });
+            points
+                .snapshots
+                .lock()
+                .insert(led, CheckedSnapshot { saved, checked, is_corrupt: false });
             Ok((Copied { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
         }
-        Way::Tier => {
+        SaveMode::Tier => {
             let is_open =
                 || partition.led_offsets(led.epoch).map(|offsets| offsets.last_stable < cut.end);
             while is_open()? && Instant::now() < settled {
@@ -415,7 +290,9 @@ fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
 async fn uploaded(tiering: &Tiering, led: Led, end: Offset) -> Result<Offset, Error> {
     loop {
         let is_done = flush(tiering, led, end)?;
-        let (partition, Way::Tier) = find(tiering, led)? else { return Err(Error::Superseded) };
+        let (partition, SaveMode::Tier) = find(tiering, led)? else {
+            return Err(Error::Superseded);
+        };
         let start = partition.led_offsets(led.epoch)?.log_start;
         if is_done {
             return Ok(start);

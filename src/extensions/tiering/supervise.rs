@@ -1,7 +1,8 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
 
 use super::handle::Orders;
-use super::{Access, Error, Tiering, leader};
+use super::service::Access;
+use super::{Error, Tiering, leader};
 use crate::limits::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
 use futures::future::BoxFuture;
 use purlin_base::env::shutdown::Shutdown;
@@ -10,6 +11,7 @@ use purlin_base::metrics;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::tier::{ATTACH_MARKER, TierSettings};
 use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_broker::handles::Handles;
 use purlin_bucket::{Bucket, ConnectOptions};
 use purlin_metadata::Image;
 use purlin_remote::Store;
@@ -19,7 +21,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::AbortHandle;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time between two attempts of a fenced node to regain the bucket.
@@ -57,6 +60,24 @@ impl Drop for Threads {
             runtime.shutdown_background();
         }
     }
+}
+
+/// Starts this node's part in tiering, on the current runtime.
+///
+/// It connects to the bucket when `may_run` turns true, and ends with the node's shutdown.
+pub fn start(
+    host: &Handles,
+    mut may_run: watch::Receiver<bool>,
+) -> (Arc<Tiering>, JoinHandle<Option<()>>) {
+    let tiering = Tiering::new(Arc::clone(&host.core), Arc::new(host.metadata.clone()));
+    let running = Arc::clone(&tiering).run(host.stop.clone());
+    let task = spawn::spawn("tiering", async move {
+        let may_run = may_run.wait_for(|may_run| *may_run).await.is_ok();
+        if may_run {
+            running.await;
+        }
+    });
+    (tiering, task)
 }
 
 impl Tiering {
@@ -233,7 +254,7 @@ impl Tiering {
             }
             let proven = async {
                 self.find_marker(store).await?;
-                self.fence.prove(self, store).await?;
+                self.prove_claim(store).await?;
                 self.withdraw_dispute(store, prefix).await
             };
             match proven.await {

@@ -6,8 +6,8 @@
 
 use super::Error;
 use super::change::Target;
-use super::fence::Intent;
 use super::policy::Grace;
+use super::proof::Intent;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Head, ObjectId};
@@ -37,7 +37,7 @@ pub(super) async fn sweep(
     let Target { tiering, store, home, index, bounds, .. } = target;
     let objects = target.objects();
     let generation = bounds.generation();
-    tiering.fence.permit(tiering, home.cluster, Intent::Read).await?;
+    tiering.permit(home.cluster, Intent::Read).await?;
     let current = match bounds.pointer() {
         Some(pointer) => objects.inventory(&pointer).await?,
         None => Inventory::default(),

@@ -1,6 +1,6 @@
 //! Prepares the truncation of a tier, for a mirror's failback. Any node can do that.
 
-use super::fence::Intent;
+use super::proof::Intent;
 use super::{Error, Tiering};
 use purlin_base::types::tier::{Head, ObjectId, Pointer};
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
@@ -30,7 +30,7 @@ impl Tiering {
             let page = store.page(&home, index, &manifest.entries()[page_index]).await?;
             manifest.unfold(page_index, &page);
         }
-        self.fence.permit(self, home.cluster, Intent::Write(Some(id))).await?;
+        self.permit(home.cluster, Intent::Write(Some(id))).await?;
         if self.settings(&image).grace_ms > 0
             && let Some(head) = heads::newest(&store, &home, index).await?
         {

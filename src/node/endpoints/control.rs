@@ -49,15 +49,12 @@ impl ControlHandler for ControlService {
 
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
-        purlin_catalog::serve_peer(
-            &self.catalog.get().and_then(Weak::upgrade).ok_or_else(starting)?,
-            &request,
-        )
-        .await
+        let catalog = self.catalog.get().and_then(Weak::upgrade).ok_or_else(starting)?;
+        catalog.serve_peer(&request).await
     }
 
     async fn mirror(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        purlin_mirror::peers::serve_peer(&self.mirrors, &request).await
+        self.mirrors.serve_peer(&request).await
     }
 
     async fn lag(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

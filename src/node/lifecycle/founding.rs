@@ -58,7 +58,7 @@ pub(crate) async fn await_majority(
     let admin = listen(&config.admin, "admin", lobby.ports).await?;
     (lobby.bound)();
     let data = tokio::runtime::Handle::current();
-    let probes = Arc::new(Probes { started, data, stage: STAGE, services: OnceLock::new() });
+    let probes = Arc::new(Probes { started, data, stage: STAGE, sources: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
     let host = config.admin.host.clone();
     let responding =

@@ -121,7 +121,7 @@ pub(crate) async fn request_admission(
             let is_down = matches!(found, Err(purlin_rpc::Error::Unreachable { .. }))
                 && joiner.trust.is_none();
             if known.is_none() && !is_down {
-                joiner.guest.check_seed(seed).await?;
+                joiner.guest.check_seed_once(seed).await?;
             }
             match (found, &known) {
                 // An admission would change the address that another cluster has for this directory.

@@ -4,9 +4,12 @@ mod auth;
 mod can_stop;
 mod responses;
 
-use super::services::Services;
-use super::{health, metrics};
+use super::health::Health;
+use super::health::readiness::not_serving;
+use super::metrics::{self, Exporter};
+use crate::endpoints::http::Gateway;
 use crate::limits::trust::ADMIN_SILENCE_MS_MAX;
+use crate::membership::broker::Broker;
 use crate::network::admin_guard::Guard;
 use axum::Router;
 use axum::extract::{RawQuery, State};
@@ -20,6 +23,8 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
+use purlin_broker::delivery::Delivery;
+use purlin_broker::handles::Handles;
 use purlin_http_server::Limits;
 use purlin_metadata::state::succession;
 use serde::Serialize;
@@ -42,14 +47,26 @@ const LIVELINESS_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Probes {
     pub(crate) started: Instant,
     pub(crate) data: Handle,
-    /// Why the node is not ready until it has `services`.
+    /// Why the node is not ready until it has `sources`.
     pub(crate) stage: &'static str,
-    pub(crate) services: OnceLock<Arc<Services>>,
+    pub(crate) sources: OnceLock<Arc<Sources>>,
+}
+
+/// What the admin port and the console read, once the node has loaded its metadata.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) http: Arc<Gateway>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) mirrors: Arc<purlin_mirror::Node>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) metrics: Exporter,
 }
 
 impl Probes {
     fn starting(&self) -> Vec<Finding> {
-        vec![health::not_serving(self.stage)]
+        vec![not_serving(self.stage)]
     }
 }
 
@@ -106,9 +123,9 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
 /// Whether an orchestrator may rely on this node while it stops another. If no node is in sync, the
 /// controller counts: clients then still find the cluster, and the other nodes' failing probes
 /// prevent evictions.
-fn is_counted(services: &Services) -> bool {
-    let image = services.metadata.image();
-    let status = services.metadata.status();
+fn is_counted(metadata: &purlin_metadata::Handle) -> bool {
+    let image = metadata.image();
+    let status = metadata.status();
     let is_in_sync = |id| succession::is_in_sync(image.state(), &status.voters, id);
     is_in_sync(status.node_id)
         || (status.controller == Some(status.node_id)
@@ -116,18 +133,18 @@ fn is_counted(services: &Services) -> bool {
 }
 
 async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
-    let services = probes.services.get();
+    let sources = probes.sources.get();
     let mut findings =
-        services.map_or_else(|| probes.starting(), |services| health::node_findings(services));
-    if let Some(services) = services.filter(|_| query.as_deref() == Some("in-sync")) {
+        sources.map_or_else(|| probes.starting(), |sources| sources.health.readiness.findings());
+    if let Some(sources) = sources.filter(|_| query.as_deref() == Some("in-sync")) {
         // A node with a full disk still serves reads, and the deletions that free its disk.
         findings.retain(|finding| finding.code != DISK_FULL.name);
-        if is_ready(&findings) && !is_counted(services) {
+        if is_ready(&findings) && !is_counted(&sources.handles.metadata) {
             let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";
             return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
     }
-    if services.is_some() && query.as_deref() == Some("serving") {
+    if sources.is_some() && query.as_deref() == Some("serving") {
         // A restart cures none of these, and would end the reads that the node still serves.
         let waits = [DISK_FULL.name, FENCED.name, NO_CONTROLLER.name, READ_ONLY.name];
         findings.retain(|finding| !waits.iter().any(|name| finding.code == *name));
@@ -152,8 +169,8 @@ struct Assessment {
 }
 
 async fn assess(State(probes): State<Arc<Probes>>) -> Response {
-    let (node, mut findings) = match probes.services.get() {
-        Some(services) => (Some(services.broker.node_id()), health::findings(services).await),
+    let (node, mut findings) = match probes.sources.get() {
+        Some(sources) => (Some(sources.broker.node_id()), sources.health.findings().await),
         None => (None, probes.starting()),
     };
     findings.sort_dyn_by_key(|finding| Reverse(finding.impact));
@@ -172,12 +189,12 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
 
 async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
     let content_type = [(header::CONTENT_TYPE, purlin_base::metrics::CONTENT_TYPE)];
-    let Some(services) = probes.services.get().cloned() else {
+    let Some(sources) = probes.sources.get().cloned() else {
         let text = metrics::render_starting(probes.started, &probes.starting());
         return (content_type, text).into_response();
     };
-    let findings = health::findings(&services).await;
-    match spawn::blocking("metrics", move || metrics::render(&services, &findings)).await {
+    let findings = sources.health.findings().await;
+    match spawn::blocking("metrics", move || sources.metrics.render(&findings)).await {
         Some(text) => (content_type, text).into_response(),
         None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

@@ -1,7 +1,7 @@
 //! Connects the web console to this node.
 
 use super::admin::Probes;
-use super::health::{self, activity};
+use super::health::readiness::not_serving;
 use crate::endpoints::delegation;
 use axum::Router;
 use futures::future::BoxFuture;
@@ -25,7 +25,7 @@ pub(crate) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
 async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
     loop {
         let pause_ms =
-            probes.services.get().map_or(SAMPLE_MS, |services| activity::sample(services));
+            probes.sources.get().map_or(SAMPLE_MS, |sources| sources.health.traffic.sample());
         if tokio::time::timeout(Duration::from_millis(pause_ms), shutdown.wait()).await.is_ok() {
             return;
         }
@@ -34,15 +34,15 @@ async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
 
 impl Host for Probes {
     fn local(&self) -> Result<Local, &'static str> {
-        let services = self.services.get().ok_or(self.stage)?;
-        let node = services.broker.node_id();
-        let image = services.metadata.image();
-        let registered = &services.broker.registration.endpoints;
+        let sources = self.sources.get().ok_or(self.stage)?;
+        let node = sources.broker.node_id();
+        let image = sources.handles.metadata.image();
+        let registered = &sources.broker.registration.endpoints;
         let own = image.broker(node).filter(|broker| broker.endpoints == *registered);
         let current = |endpoint: &Endpoint| {
             Some(advertised::endpoint(image.state(), own?, &endpoint.listener)?.into_owned())
         };
-        let handles = Arc::clone(&services.handles);
+        let handles = Arc::clone(&sources.handles);
         Ok(Local {
             connect: Arc::new(move |caller, options| {
                 delegation::connect(&handles, caller, options)
@@ -51,7 +51,7 @@ impl Host for Probes {
             has_schemas: image.topic_by_name(purlin_coordinator::SCHEMAS_TOPIC).is_some(),
             commit: crate::release::commit(),
             image: Arc::clone(&image),
-            config: Arc::clone(&services.reconciler.config),
+            config: Arc::clone(&sources.handles.config),
             endpoints: registered
                 .iter()
                 .map(|endpoint| current(endpoint).unwrap_or_else(|| endpoint.clone()))
@@ -61,8 +61,8 @@ impl Host for Probes {
 
     fn queues(&self) -> BoxFuture<'_, ClusterQueues> {
         Box::pin(async move {
-            match self.services.get() {
-                Some(services) => services.delivery.cluster_figures().await,
+            match self.sources.get() {
+                Some(sources) => sources.delivery.cluster_figures().await,
                 None => ClusterQueues { partitions: Vec::new(), unreachable: Vec::new() },
             }
         })
@@ -70,9 +70,9 @@ impl Host for Probes {
 
     fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>> {
         Box::pin(async move {
-            match self.services.get() {
-                Some(services) => {
-                    let all = purlin_mirror::status::describe_all(&services.mirrors).await;
+            match self.sources.get() {
+                Some(sources) => {
+                    let all = sources.mirrors.describe_all().await;
                     all.iter().map(|mirror| serde_json::json!(mirror)).collect()
                 }
                 None => Vec::new(),
@@ -82,9 +82,9 @@ impl Host for Probes {
 
     fn findings(&self) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(async move {
-            match self.services.get() {
-                Some(services) => health::findings(services).await,
-                None => vec![health::not_serving(self.stage)],
+            match self.sources.get() {
+                Some(sources) => sources.health.findings().await,
+                None => vec![not_serving(self.stage)],
             }
         })
     }

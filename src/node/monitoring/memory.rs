@@ -3,11 +3,12 @@
 //! Buffers and caches never exceed their shares. Stored state may, until there is a [`shortage`].
 //! From then on its largest holders cannot add to it.
 
-use super::health::partitions::listing;
-use super::services::Services;
 use crate::background::producers::{fair_limit, producer_bytes};
+use crate::endpoints::http::Gateway;
+use crate::replicas::audit::Auditor;
+use crate::replicas::reconcile::Reconciler;
 use crate::tasks::sleep;
-use purlin_admin_api::findings as codes;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
@@ -15,7 +16,12 @@ use purlin_base::env::{memory, spawn, usage};
 use purlin_base::metrics::Page;
 use purlin_base::types::memory::Pool;
 use purlin_base::types::text::printable;
+use purlin_broker::delivery::Delivery;
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka::Pools;
 use purlin_coordinator::admission::Shortage;
+use purlin_registry::Registry;
+use purlin_tiering::Tiering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,53 +46,218 @@ const PRODUCERS_MIN: usize = 1024;
 /// retrying after 2 to 5 minutes by default.
 const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 
-#[derive(Debug, Default)]
-pub(crate) struct State {
+/// Limits the stored state of partitions and coordinators when memory is short.
+#[derive(Debug)]
+pub(crate) struct MemoryMonitor {
+    handles: Arc<Handles>,
+    reconciler: Arc<Reconciler>,
+    registry: Arc<Registry>,
     /// The partitions that refuse new producers.
-    crowded: Mutex<Vec<String>>,
+    at_producer_limit: Mutex<Vec<String>>,
     pub(crate) keys: Arc<crate::background::idempotency::State>,
+}
+
+impl MemoryMonitor {
+    pub(crate) fn new(
+        handles: Arc<Handles>,
+        reconciler: Arc<Reconciler>,
+        registry: Arc<Registry>,
+    ) -> Self {
+        Self {
+            handles,
+            reconciler,
+            registry,
+            at_producer_limit: Mutex::default(),
+            keys: Arc::default(),
+        }
+    }
+
+    /// Returns free memory to the system and limits stored state, until the shutdown.
+    pub(crate) async fn watch(self: Arc<Self>, mut shutdown: Shutdown) {
+        let half = self.reconciler.config.memory_budget().bytes() / 2;
+        let mut settled = 0;
+        let mut trimmed = Instant::now();
+        let mut was_high = false;
+        let mut swept = Instant::now();
+        let mut swept_cpu_ms = 0;
+        // A burst may continue after a trim by too little to cause another, so the next sweep trims
+        // too.
+        let mut was_growing = false;
+        while sleep(CHECK_INTERVAL, &mut shutdown).await {
+            let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
+            let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
+            let mut trims = resident > half && has_grown;
+            if swept.elapsed() >= SWEEP_INTERVAL {
+                forget_deleted_topics(&self.handles.metadata);
+                let logs = Arc::clone(&self.reconciler.shared);
+                spawn::blocking("memory", move || logs.age_caches()).await;
+                let is_due = cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX
+                    || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
+                trims = is_due || has_grown || was_growing || resident > half;
+                (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
+            }
+            if trims {
+                spawn::blocking("memory", memory::give_back_all).await;
+                resident = own_usage().resident_bytes;
+                (settled, trimmed, was_growing) = (resident, Instant::now(), has_grown);
+            }
+            settled = settled.min(resident);
+            let is_high = resident > half;
+            if std::mem::replace(&mut was_high, is_high) || is_high {
+                let monitor = Arc::clone(&self);
+                spawn::blocking("memory", move || monitor.limit_state(resident)).await;
+            }
+        }
+    }
+
+    fn coordinator_bytes(&self) -> usize {
+        self.handles.coordinators.memory_bytes() + self.registry.memory_bytes()
+    }
+
+    fn limit_state(&self, resident: u64) {
+        let budget = self.reconciler.config.memory_budget();
+        let partitions = self.reconciler.table.all();
+        if producer_bytes(&self.handles.table) > budget.share(Pool::PRODUCERS) {
+            partitions.iter().for_each(|partition| partition.holdings().pack_producers());
+        }
+        let (counts, bytes): (Vec<_>, Vec<_>) = partitions
+            .iter()
+            .map(|partition| partition.inspect_log(|log| log.producer_state().memory()))
+            .unzip();
+        let coordinators = self.coordinator_bytes();
+        let producers = bytes.iter().sum::<usize>();
+        let anonymous =
+            usage::anonymous_bytes().map_or(resident, |anonymous| anonymous.min(resident));
+        let shortage =
+            shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
+        let shortage_of =
+            |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };
+        self.handles
+            .coordinators
+            .admission()
+            .set_shortage(shortage_of(Pool::COORDINATORS, coordinators));
+
+        let limit = if shortage_of(Pool::PRODUCERS, producers) == Shortage::None {
+            usize::MAX
+        } else {
+            let each = producers.div_ceil(counts.iter().sum::<usize>().max(1));
+            fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / each).max(PRODUCERS_MIN)
+        };
+        self.reconciler.shared.limit_producers(limit);
+        let mut at_producer_limit = Vec::new();
+        for (partition, count) in partitions.iter().zip(counts).filter(|entry| entry.1 >= limit) {
+            partition.holdings().forget_producers(PRODUCER_IDLE_MS);
+            at_producer_limit.push(format!("{} ({count})", partition.topic_partition()));
+        }
+        *self.at_producer_limit.lock() = at_producer_limit;
+    }
+
+    fn heavy_owners(&self) -> Vec<(String, usize, bool)> {
+        self.handles.coordinators.admission().heavy_owners(self.reconciler.clock.monotonic_ms())
+    }
+
+    pub(crate) fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
+        let owners = self
+            .heavy_owners()
+            .into_iter()
+            .filter(|owner| owner.2)
+            .map(|owner| printable(&owner.0));
+        let refused = [
+            (
+                "clients that may add no more groups, members, offsets, transactional ids or schemas",
+                owners.collect(),
+            ),
+            ("partitions that take no more producers", self.at_producer_limit.lock().clone()),
+        ];
+        let next =
+            "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
+        let keys = listing(
+            codes::MEMORY_SHORT,
+            "partitions that take no more idempotency keys",
+            self.keys.full_partitions(),
+            "send more records with each key, or lower purlin.http.idempotency.ms",
+        );
+        refused
+            .into_iter()
+            .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, next))
+            .chain(keys)
+    }
+}
+
+/// The holders of the memory pools, whose use the metrics show.
+#[derive(Debug)]
+pub(crate) struct PoolGauges {
+    pub(crate) monitor: Arc<MemoryMonitor>,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) pools: Arc<Pools>,
+    pub(crate) http: Arc<Gateway>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) tiering: Arc<Tiering>,
+}
+
+impl PoolGauges {
+    /// Exports the memory of each pool. It takes every partition's lock.
+    pub(crate) fn export(&self, out: &mut Page) {
+        let monitor = &self.monitor;
+        let logs = &monitor.reconciler;
+        let budget = monitor.reconciler.config.memory_budget();
+        let (audit_bytes, is_compacting) = self.auditor.sessions.memory();
+        let state = [
+            (Pool::COORDINATORS, monitor.coordinator_bytes()),
+            (Pool::PRODUCERS, producer_bytes(&monitor.handles.table)),
+            (Pool::AUDIT, audit_bytes),
+        ];
+        let derived = [self.pools.memory(), logs.shared.memory(), state]
+            .concat()
+            .into_iter()
+            .chain(self.http.memory())
+            .chain([(
+                Pool::LISTINGS,
+                self.http.listing_bytes() + monitor.registry.response_bytes(),
+            )])
+            .chain([(Pool::IDEMPOTENCY_KEYS, monitor.keys.bytes())])
+            .chain(self.delivery.memory());
+        let mut pools =
+            Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
+        let keys = crate::background::cleaner::keys_bytes_max(
+            &monitor.reconciler,
+            &monitor.handles.metadata,
+        );
+        pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));
+        pools.extend(self.tiering.memory());
+
+        out.gauge(
+            "purlin_memory_budget_bytes",
+            "The value of purlin.memory.bytes in force.",
+            budget.bytes(),
+        );
+        let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.1));
+        out.gauges(
+            "purlin_memory_held_bytes",
+            "Memory that a pool uses or has granted.",
+            ["pool"],
+            rows,
+        );
+        let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.2));
+        out.gauges("purlin_memory_share_bytes", "A pool's part of the budget.", ["pool"], rows);
+        let rows = monitor.heavy_owners().into_iter().map(|owner| ([owner.0], owner.1));
+        let help = "Groups, transactional ids and schemas that a user or address created lately, from 1 MiB on.";
+        out.gauges("purlin_memory_created_bytes", help, ["owner"], rows);
+        let help = "Stalled connections that were closed because others needed their memory.";
+        out.counter("purlin_memory_evictions", help, self.pools.evictions());
+    }
+}
+
+/// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
+pub(super) fn forget_deleted_topics(metadata: &purlin_metadata::Handle) {
+    if let Some(recorder) = purlin_base::metrics::current() {
+        let image = metadata.image();
+        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
+    }
 }
 
 fn own_usage() -> usage::Usage {
     usage::of(None).unwrap_or_default()
-}
-
-/// Returns free memory to the system and limits stored state, until the shutdown.
-pub(crate) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
-    let half = services.reconciler.config.memory_budget().bytes() / 2;
-    let mut settled = 0;
-    let mut trimmed = Instant::now();
-    let mut was_high = false;
-    let mut swept = Instant::now();
-    let mut swept_cpu_ms = 0;
-    // A burst may continue after a trim by too little to cause another, so the next sweep trims
-    // too.
-    let mut was_growing = false;
-    while sleep(CHECK_INTERVAL, &mut shutdown).await {
-        let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
-        let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
-        let mut trims = resident > half && has_grown;
-        if swept.elapsed() >= SWEEP_INTERVAL {
-            super::metrics::forget_deleted_topics(&services);
-            let logs = Arc::clone(&services.reconciler.shared);
-            spawn::blocking("memory", move || logs.age_caches()).await;
-            let is_due =
-                cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
-            trims = is_due || has_grown || was_growing || resident > half;
-            (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
-        }
-        if trims {
-            spawn::blocking("memory", memory::give_back_all).await;
-            resident = own_usage().resident_bytes;
-            (settled, trimmed, was_growing) = (resident, Instant::now(), has_grown);
-        }
-        settled = settled.min(resident);
-        let is_high = resident > half;
-        if std::mem::replace(&mut was_high, is_high) || is_high {
-            let services = Arc::clone(&services);
-            spawn::blocking("memory", move || limit_state(&services, resident)).await;
-        }
-    }
 }
 
 /// Classifies the memory pressure. Buffers and caches can fill half of the budget on any busy day,
@@ -99,119 +270,6 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
     } else {
         Shortage::None
     }
-}
-
-fn coordinator_bytes(services: &Services) -> usize {
-    services.coordinators.memory_bytes()
-        + services.registry.get().map_or(0, |service| service.registry.memory_bytes())
-}
-
-fn listing_bytes(services: &Services) -> usize {
-    services.http.listing_bytes()
-        + services.registry.get().map_or(0, |running| running.registry.response_bytes())
-}
-
-fn limit_state(services: &Services, resident: u64) {
-    let budget = services.reconciler.config.memory_budget();
-    let partitions = services.reconciler.table.all();
-    if producer_bytes(&services.table) > budget.share(Pool::PRODUCERS) {
-        partitions.iter().for_each(|partition| partition.holdings().pack_producers());
-    }
-    let (counts, bytes): (Vec<_>, Vec<_>) = partitions
-        .iter()
-        .map(|partition| partition.inspect_log(|log| log.producer_state().memory()))
-        .unzip();
-    let coordinators = coordinator_bytes(services);
-    let producers = bytes.iter().sum::<usize>();
-    let anonymous = usage::anonymous_bytes().map_or(resident, |anonymous| anonymous.min(resident));
-    let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
-    let shortage_of =
-        |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };
-    services.coordinators.admission().set_shortage(shortage_of(Pool::COORDINATORS, coordinators));
-
-    let limit = if shortage_of(Pool::PRODUCERS, producers) == Shortage::None {
-        usize::MAX
-    } else {
-        let each = producers.div_ceil(counts.iter().sum::<usize>().max(1));
-        fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / each).max(PRODUCERS_MIN)
-    };
-    services.reconciler.shared.limit_producers(limit);
-    let mut crowded = Vec::new();
-    for (partition, count) in partitions.iter().zip(counts).filter(|entry| entry.1 >= limit) {
-        partition.holdings().forget_producers(PRODUCER_IDLE_MS);
-        crowded.push(format!("{} ({count})", partition.topic_partition()));
-    }
-    *services.memory.crowded.lock() = crowded;
-}
-
-fn heavy_owners(services: &Services) -> Vec<(String, usize, bool)> {
-    services.coordinators.admission().heavy_owners(services.reconciler.clock.monotonic_ms())
-}
-
-pub(crate) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
-    let owners =
-        heavy_owners(services).into_iter().filter(|owner| owner.2).map(|owner| printable(&owner.0));
-    let refused = [
-        (
-            "clients that may add no more groups, members, offsets, transactional ids or schemas",
-            owners.collect(),
-        ),
-        ("partitions that take no more producers", services.memory.crowded.lock().clone()),
-    ];
-    let next = "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
-    let keys = listing(
-        codes::MEMORY_SHORT,
-        "partitions that take no more idempotency keys",
-        services.memory.keys.full_partitions(),
-        "send more records with each key, or lower purlin.http.idempotency.ms",
-    );
-    refused
-        .into_iter()
-        .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, next))
-        .chain(keys)
-}
-
-/// Exports the memory of each pool. It takes every partition's lock.
-pub(crate) fn metrics(out: &mut Page, services: &Services) {
-    let logs = &services.reconciler;
-    let budget = services.reconciler.config.memory_budget();
-    let (audit_bytes, is_compacting) = services.auditor.sessions.memory();
-    let state = [
-        (Pool::COORDINATORS, coordinator_bytes(services)),
-        (Pool::PRODUCERS, producer_bytes(&services.table)),
-        (Pool::AUDIT, audit_bytes),
-    ];
-    let derived = [services.pools.memory(), logs.shared.memory(), state]
-        .concat()
-        .into_iter()
-        .chain(services.http.memory())
-        .chain([(Pool::LISTINGS, listing_bytes(services))])
-        .chain([(Pool::IDEMPOTENCY_KEYS, services.memory.keys.bytes())])
-        .chain(services.delivery.memory());
-    let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
-    let keys = crate::background::cleaner::keys_bytes_max(&services.reconciler, &services.metadata);
-    pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));
-    pools.extend(services.tiering.memory());
-
-    out.gauge(
-        "purlin_memory_budget_bytes",
-        "The value of purlin.memory.bytes in force.",
-        budget.bytes(),
-    );
-    let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.1));
-    out.gauges(
-        "purlin_memory_held_bytes",
-        "Memory that a pool uses or has granted.",
-        ["pool"],
-        rows,
-    );
-    let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.2));
-    out.gauges("purlin_memory_share_bytes", "A pool's part of the budget.", ["pool"], rows);
-    let rows = heavy_owners(services).into_iter().map(|owner| ([owner.0], owner.1));
-    let help = "Groups, transactional ids and schemas that a user or address created lately, from 1 MiB on.";
-    out.gauges("purlin_memory_created_bytes", help, ["owner"], rows);
-    let help = "Stalled connections that were closed because others needed their memory.";
-    out.counter("purlin_memory_evictions", help, services.pools.evictions());
 }
 
 #[cfg(test)]

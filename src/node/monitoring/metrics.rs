@@ -2,78 +2,86 @@
 //!
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
-use super::services::Services;
-use crate::background::lag::Reading;
+use super::memory::{PoolGauges, forget_deleted_topics};
+use crate::background::lag::{Lags, Reading};
+use crate::endpoints::http::Gateway;
+use crate::extensions::Extensions;
+use crate::membership::broker::Broker;
+use crate::replicas::audit::Auditor;
+use crate::replicas::outage::QuorumMonitor;
+use crate::replicas::reconcile::Reconciler;
+use crate::vitals::Vitals;
 use purlin_admin_api::health::{Finding, Impact, is_ready};
 use purlin_admin_api::queues::QueueFigures;
 use purlin_base::env::{spawn, usage};
-use purlin_base::metrics::{self, Page};
-use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::metrics::{self, Page, largest};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
+use purlin_broker::delivery::Delivery;
 use purlin_broker::delivery::state::Totals;
+use purlin_broker::handles::Handles;
 use purlin_broker::kafka;
 use purlin_metadata::state::Partition;
 use purlin_storage::WalStats;
-use purlin_tiering::{PartitionStatus, Status};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
-/// Series of one metric whose labels users choose. Beyond that, the smallest values are left out.
-const SERIES_MAX: usize = 10_000;
-
-/// Keeps the [`SERIES_MAX`] largest values, in the order of their labels.
-fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {
-    let mut rows: Vec<_> = rows.into_iter().collect();
-    rows.sort_dyn_by(|a, b| b.1.cmp(&a.1));
-    rows.into_iter().take(SERIES_MAX).collect_tree()
+/// Reads the gauges of the node's services for a scrape.
+#[derive(Debug)]
+pub(crate) struct Exporter {
+    pub(crate) vitals: Arc<Vitals>,
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) kafka: Arc<kafka::Metrics>,
+    pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) quorum: Arc<QuorumMonitor>,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) lags: Arc<Lags>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) http: Arc<Gateway>,
+    pub(crate) memory: PoolGauges,
+    pub(crate) extensions: Extensions,
 }
 
-/// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
-pub(crate) fn forget_deleted_topics(services: &Services) {
-    if let Some(recorder) = metrics::current() {
-        let image = services.metadata.image();
-        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
-    }
-}
-
-/// Renders all metrics as text.
-pub(crate) fn render(services: &Services, findings: &[Finding]) -> String {
-    let mut out = Page::default();
-    process(&mut out, services.vitals.started);
-    clients(&mut out, &services.kafka);
-    mirrors(&mut out, services);
-    health(&mut out, findings);
-    // A hung disk can hold partition locks, and the scrape must still report it.
-    if !services.vitals.conditions.is_disk_hung() {
-        partitions(&mut out, services);
-        follower_lag(&mut out, services);
-        integrity(&mut out, services);
-        storage(&mut out, services);
-        super::memory::metrics(&mut out, services);
-        services.http.export_metrics(&mut out);
-        if let Some(running) = services.registry.get() {
-            running.registry.export_metrics(&mut out);
+impl Exporter {
+    /// Renders all metrics as text.
+    pub(crate) fn render(&self, findings: &[Finding]) -> String {
+        let mut out = Page::default();
+        process(&mut out, self.vitals.started);
+        clients(&mut out, &self.kafka);
+        self.extensions.mirrors.export_metrics(&mut out);
+        health(&mut out, findings);
+        // A hung disk can hold partition locks, and the scrape must still report it.
+        if !self.vitals.conditions.is_disk_hung() {
+            partitions(&mut out, &self.reconciler, &self.handles.metadata);
+            follower_lag(&mut out, &self.reconciler);
+            integrity(&mut out, &self.reconciler);
+            storage(&mut out, &self.reconciler);
+            self.memory.export(&mut out);
+            self.http.export_metrics(&mut out);
+            self.extensions.registry.export_metrics(&mut out);
+            let open = self.handles.coordinators.open_transactions();
+            out.gauge(
+                "purlin_transactions_open",
+                "Open transactions that this node coordinates.",
+                open,
+            );
         }
-        let open = services.coordinators.open_transactions();
-        out.gauge(
-            "purlin_transactions_open",
-            "Open transactions that this node coordinates.",
-            open,
-        );
+        if let Some(recorder) = metrics::current() {
+            forget_deleted_topics(&self.handles.metadata);
+            recorder.export(&mut out);
+        }
+        compaction(&mut out, &self.reconciler);
+        audit(&mut out, &self.auditor);
+        groups(&mut out, &self.lags);
+        share_groups(&mut out, &self.delivery);
+        self.extensions.tiering.export_metrics(&mut out);
+        replication(&mut out, &self.broker, &self.reconciler, &self.quorum, &self.handles.metadata);
+        metadata(&mut out, &self.handles.metadata, &self.quorum);
+        crate::background::rebalance::metrics(&mut out, &self.handles.metadata);
+        out.finish()
     }
-    if let Some(recorder) = metrics::current() {
-        forget_deleted_topics(services);
-        recorder.export(&mut out);
-    }
-    compaction(&mut out, services);
-    audit(&mut out, services);
-    groups(&mut out, services);
-    share_groups(&mut out, services);
-    tiering(&mut out, &services.tiering.status());
-    replication(&mut out, services);
-    metadata(&mut out, services);
-    crate::background::rebalance::metrics(&mut out, &services.metadata);
-    out.finish()
 }
 
 /// The metrics of a node that has not loaded its metadata yet.
@@ -116,12 +124,12 @@ fn process(out: &mut Page, started: Instant) {
     out.counter("purlin_log_file_reopens", help, files.reopens());
 }
 
-fn storage(out: &mut Page, services: &Services) {
-    if let Ok(space) = services.reconciler.disk.space(&services.reconciler.logs_dir) {
+fn storage(out: &mut Page, reconciler: &Reconciler) {
+    if let Ok(space) = reconciler.disk.space(&reconciler.logs_dir) {
         out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
         out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
     }
-    let WalStats { bytes, rejections, .. } = services.reconciler.shared.wal_stats();
+    let WalStats { bytes, rejections, .. } = reconciler.shared.wal_stats();
     out.gauge("purlin_wal_bytes", "Size of the write-ahead log's files.", bytes);
     let help = "Writes that the write-ahead log could not take, because it was full or failed.";
     out.counter("purlin_wal_rejections", help, rejections);
@@ -136,8 +144,8 @@ fn health(out: &mut Page, findings: &[Finding]) {
     out.gauges("purlin_health_finding", "1 for each current finding of this node.", ["code"], rows);
 }
 
-fn integrity(out: &mut Page, services: &Services) {
-    let counts = services.reconciler.shared.integrity();
+fn integrity(out: &mut Page, reconciler: &Reconciler) {
+    let counts = reconciler.shared.integrity();
     out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
     out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
     out.counter("purlin_corrupt_ranges", "Corrupt ranges found.", counts.corrupt_ranges);
@@ -181,8 +189,8 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
     );
 }
 
-fn partitions(out: &mut Page, services: &Services) {
-    let all = services.reconciler.table.all();
+fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
+    let all = reconciler.table.all();
     let count = |what: &dyn Fn(&purlin_replication::partition::Partition) -> bool| {
         all.iter().filter(|partition| what(partition)).count()
     };
@@ -192,15 +200,15 @@ fn partitions(out: &mut Page, services: &Services) {
         "Partitions that this node leads.",
         count(&|partition| partition.is_leader()),
     );
-    let image = services.metadata.image();
+    let image = metadata.image();
     let decided = image.topics().flat_map(|topic| topic.partitions()).map(|(_, one)| one);
-    let led = decided.filter(|partition| partition.leader == Some(services.reconciler.node));
+    let led = decided.filter(|partition| partition.leader == Some(reconciler.node));
     out.gauge(
         "purlin_partitions_under_replicated",
         "Led partitions with a replica that is out of sync, other than one that a move adds in place of another.",
         led.filter(|partition| partition.is_under_replicated()).count(),
     );
-    let failed = services.reconciler.open_failures() + count(&|p| p.failure().is_some());
+    let failed = reconciler.open_failures() + count(&|p| p.failure().is_some());
     out.gauge(
         "purlin_partitions_failed",
         "Partition replicas that are stopped because their storage failed.",
@@ -217,8 +225,8 @@ fn partitions(out: &mut Page, services: &Services) {
 }
 
 /// The lag of the groups that this node coordinates.
-fn groups(out: &mut Page, services: &Services) {
-    let readings = services.lags.readings();
+fn groups(out: &mut Page, lags: &Lags) {
+    let readings = lags.readings();
     let rows = |figure: fn(&Reading) -> Option<i64>| {
         let rows =
             readings.iter().filter_map(|one| Some(((&*one.group, &*one.topic), figure(one)?)));
@@ -253,9 +261,9 @@ fn groups(out: &mut Page, services: &Services) {
 }
 
 /// The share-partitions that this node leads, by group and topic.
-fn share_groups(out: &mut Page, services: &Services) {
-    let all = services.delivery.figures();
-    out.gauge("purlin_share_sessions", "Open share sessions.", services.delivery.session_count());
+fn share_groups(out: &mut Page, delivery: &Delivery) {
+    let all = delivery.figures();
+    out.gauge("purlin_share_sessions", "Open share sessions.", delivery.session_count());
     out.gauge("purlin_share_partitions", "Pairs of share group and partition led here.", all.len());
     let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
         let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
@@ -293,7 +301,7 @@ fn share_groups(out: &mut Page, services: &Services) {
     let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
     let help = "Age of the oldest unfinished record, by its timestamp.";
     out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
-    let totals = services.delivery.totals();
+    let totals = delivery.totals();
     let counts = |value: fn(&Totals) -> u64| {
         largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
     };
@@ -307,88 +315,9 @@ fn share_groups(out: &mut Page, services: &Services) {
     out.counters("purlin_share_dead_letters", help, labels, counts(|totals| totals.dead_lettered));
 }
 
-/// The mirrored partitions that this node leads.
-fn mirrors(out: &mut Page, services: &Services) {
-    let purlin_mirror::status::Overview { lags, bytes, .. } =
-        purlin_mirror::status::Overview::of(&services.mirrors);
-    let labels = ["mirror", "topic"];
-    let records = largest(lags.iter().map(|(row, lag)| (row.clone(), lag.lag_records)));
-    out.gauges(
-        "purlin_mirror_lag_records",
-        "Offsets up to the source's last known end; on the leaders.",
-        labels,
-        records,
-    );
-    let ages = largest(lags.into_iter().map(|(row, lag)| (row, (lag.lag_seconds * 1000.0) as u64)));
-    out.gauges(
-        "purlin_mirror_lag_seconds",
-        "The copy has all that the source had this long ago.",
-        labels,
-        ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0)),
-    );
-    out.counters(
-        "purlin_mirror_fetched_bytes",
-        "Bytes of records from the source.",
-        ["mirror"],
-        bytes,
-    );
-}
-
-/// The object store, and the tiered partitions that this node leads.
-fn tiering(out: &mut Page, Status { url, problem, fenced, partitions, counts, .. }: &Status) {
-    if url.is_none() && partitions.is_empty() {
-        return;
-    }
-    let rows = |value: fn(&PartitionStatus) -> u64, join: fn(u64, u64) -> u64| {
-        let mut rows: BTreeMap<[String; 1], u64> = BTreeMap::new();
-        for partition in partitions {
-            let row = rows.entry([partition.name.topic.to_string()]).or_default();
-            *row = join(*row, value(partition));
-        }
-        largest(rows)
-    };
-    let sums = |value| rows(value, u64::saturating_add);
-    let help = "Bytes of records in the object store, by topic; on their leaders.";
-    out.gauges("purlin_remote_bytes", help, ["topic"], sums(|partition| partition.remote_bytes));
-    let help = "Bytes of tiered partitions that are not uploaded.";
-    out.gauges(
-        "purlin_remote_upload_lag_bytes",
-        help,
-        ["topic"],
-        sums(|partition| partition.lag_bytes),
-    );
-    let lags = rows(|partition| partition.lag_ms, u64::max)
-        .into_iter()
-        .map(|(row, ms)| (row, ms as f64 / 1000.0));
-    let help = "The longest time for which an upload has been due.";
-    out.gauges("purlin_remote_upload_lag_seconds", help, ["topic"], lags);
-    let failing = partitions.iter().filter(|partition| partition.problem.is_some()).count();
-    let help = "Led partitions whose uploads or remote expiry fail.";
-    out.gauge("purlin_remote_failing_partitions", help, failing);
-    let unreadable = partitions.iter().filter(|partition| partition.unreadable.is_some()).count();
-    let help = "Led partitions with remote records that could not be read.";
-    out.gauge("purlin_remote_unreadable_partitions", help, unreadable);
-    let help = "0 while this node cannot open the object store, or find its cluster there.";
-    out.flag("purlin_remote_bucket_usable", help, problem.is_none() && fenced.is_none());
-    let requests = [
-        ("delete", counts.deletes),
-        ("get", counts.gets),
-        ("list", counts.lists),
-        ("put", counts.puts),
-    ];
-    let requests = requests.map(|(kind, count)| ([kind.to_owned()], count));
-    out.counters("purlin_remote_requests", "Requests to the object store.", ["kind"], requests);
-    out.counter("purlin_remote_errors", "Failed requests to the object store.", counts.errors);
-    out.counter("purlin_remote_uploaded_bytes", "Bytes uploaded.", counts.uploaded_bytes);
-    out.counter("purlin_remote_downloaded_bytes", "Bytes downloaded.", counts.downloaded_bytes);
-    let help = "Bytes of remote records that were served to readers.";
-    out.counter("purlin_remote_served_bytes", help, counts.served_bytes);
-    out.gauge("purlin_remote_cache_bytes", "Memory that holds downloads.", counts.cache_bytes);
-}
-
 /// What the background cleaner has done.
-fn compaction(out: &mut Page, services: &Services) {
-    let counts = &services.reconciler.controller_requests.counts;
+fn compaction(out: &mut Page, reconciler: &Reconciler) {
+    let counts = &reconciler.controller_requests.counts;
     out.counter(
         "purlin_compaction_rounds",
         "Rounds of compaction, each of one log.",
@@ -411,8 +340,8 @@ fn compaction(out: &mut Page, services: &Services) {
     );
 }
 
-fn audit(out: &mut Page, services: &Services) {
-    let counts = &services.auditor.counts;
+fn audit(out: &mut Page, auditor: &Auditor) {
+    let counts = &auditor.counts;
     out.counter("purlin_audit_bytes", "Bytes read to compare replicas.", counts.bytes.get());
     let help = "Completed background audits of all partitions that this node leads.";
     out.counter("purlin_audit_passes", help, counts.passes.get());
@@ -426,15 +355,21 @@ fn audit(out: &mut Page, services: &Services) {
 
 /// The broker's registration, its ISR changes, and the partitions that are offline or short of
 /// in-sync replicas.
-fn replication(out: &mut Page, services: &Services) {
-    let status = services.broker.status().borrow().clone();
+fn replication(
+    out: &mut Page,
+    broker: &Broker,
+    reconciler: &Reconciler,
+    quorum: &QuorumMonitor,
+    metadata: &purlin_metadata::Handle,
+) {
+    let status = broker.status().borrow().clone();
     out.flag(
         "purlin_broker_fenced",
         "Whether the controller keeps this node from leading.",
         !status.unfenced,
     );
-    out.gauge("purlin_broker_epoch", "The registration of this node.", services.broker.epoch().0);
-    let counts = &services.reconciler.controller_requests.counts;
+    out.gauge("purlin_broker_epoch", "The registration of this node.", broker.epoch().0);
+    let counts = &reconciler.controller_requests.counts;
     out.counter(
         "purlin_isr_shrinks",
         "ISRs that this node, as leader, made smaller.",
@@ -455,12 +390,12 @@ fn replication(out: &mut Page, services: &Services) {
         "Times that this node became a partition's leader.",
         counts.leaderships.get(),
     );
-    let image = services.metadata.image();
+    let image = metadata.image();
     let offline = image.topics().flat_map(|topic| topic.partitions());
-    let is_lost = |leader| services.quorum.is_without_quorum() && !services.quorum.is_alive(leader);
+    let is_lost = |leader| quorum.is_without_quorum() && !quorum.is_alive(leader);
     let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
-    let led = |partition: &Partition| partition.leader == Some(services.reconciler.node);
+    let led = |partition: &Partition| partition.leader == Some(reconciler.node);
     let below =
         image.topics().flat_map(|topic| topic.partitions().map(move |(_, one)| (topic, one)));
     let below = below
@@ -472,9 +407,9 @@ fn replication(out: &mut Page, services: &Services) {
     );
 }
 
-fn follower_lag(out: &mut Page, services: &Services) {
+fn follower_lag(out: &mut Page, reconciler: &Reconciler) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
-    for partition in services.reconciler.table.all() {
+    for partition in reconciler.table.all() {
         for (follower, lag) in partition.follower_lags() {
             *lags.entry(follower).or_default() += lag;
         }
@@ -488,12 +423,12 @@ fn follower_lag(out: &mut Page, services: &Services) {
     out.gauge(
         "purlin_partitions_catching_up",
         "Replicas on this node that are far behind their leaders.",
-        services.reconciler.fetchers.behind_count(),
+        reconciler.fetchers.behind_count(),
     );
 }
 
-fn metadata(out: &mut Page, services: &Services) {
-    let status = services.metadata.status();
+fn metadata(out: &mut Page, metadata: &purlin_metadata::Handle, quorum: &QuorumMonitor) {
+    let status = metadata.status();
     out.flag(
         "purlin_metadata_is_controller",
         "Whether this node leads the metadata quorum.",
@@ -502,7 +437,7 @@ fn metadata(out: &mut Page, services: &Services) {
     out.flag(
         "purlin_metadata_has_quorum",
         "Whether a controller responds.",
-        !services.quorum.is_without_quorum(),
+        !quorum.is_without_quorum(),
     );
     out.gauge("purlin_metadata_term", "Term of the metadata quorum.", status.term);
     out.gauge(
@@ -513,7 +448,7 @@ fn metadata(out: &mut Page, services: &Services) {
     if let Some(index) = status.last_applied_index {
         out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
     }
-    let image = services.metadata.image();
+    let image = metadata.image();
     let version = i64::from(image.state().metadata_version().0);
     out.gauge("purlin_metadata_version", "The finalised metadata version.", version);
     out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
@@ -521,11 +456,11 @@ fn metadata(out: &mut Page, services: &Services) {
     out.gauge(
         "purlin_brokers_alive",
         "Brokers that are not fenced; without a quorum, those that this node reaches.",
-        image.brokers().filter(|broker| services.quorum.is_alive(broker.id)).count(),
+        image.brokers().filter(|broker| quorum.is_alive(broker.id)).count(),
     );
     out.flag(
         "purlin_read_only",
         "Whether this node serves reads without a quorum.",
-        services.quorum.is_read_only(),
+        quorum.is_read_only(),
     );
 }

@@ -5,4 +5,3 @@ pub(crate) mod console;
 pub(crate) mod health;
 pub(crate) mod memory;
 pub(crate) mod metrics;
-pub(crate) mod services;

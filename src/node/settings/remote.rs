@@ -1,12 +1,12 @@
 //! Checks the settings of tiered storage. Sends no request, so an outage never stops a start.
 
-use crate::error::with_setting;
 use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
 use purlin_bucket::{Bucket, ConnectOptions, Location, url_scheme};
 use purlin_settings::broker::{
     REMOTE_INSTANCE_CREDENTIALS, REMOTE_LOG_STORAGE_SYSTEM_ENABLE, REMOTE_URL,
 };
 use purlin_settings::config::{Error, Resolved};
+use purlin_tiering::name_credentials_setting;
 use std::time::Duration;
 
 const EXPECTED: &str =
@@ -63,5 +63,5 @@ pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
     let instance_credentials = REMOTE_INSTANCE_CREDENTIALS.get(&resolved.config.broker);
     let options = ConnectOptions { instance_credentials, retry_timeout: Duration::ZERO };
     let cause = Bucket::open(url, options).err()?;
-    Some(bad_value(resolved, REMOTE_URL.name, url, with_setting(&cause)))
+    Some(bad_value(resolved, REMOTE_URL.name, url, name_credentials_setting(&cause)))
 }

@@ -35,7 +35,11 @@ use tokio::time::{Instant, sleep, timeout};
 const MIRRORS_MAX: usize = 32;
 
 /// Serves one request. Both the request and the reply are JSON.
-pub fn serve(node: &Arc<Node>, session: Arc<Session>, json: &[u8]) -> BoxFuture<'static, Vec<u8>> {
+pub(crate) fn serve(
+    node: &Arc<Node>,
+    session: Arc<Session>,
+    json: &[u8],
+) -> BoxFuture<'static, Vec<u8>> {
     // The parser's error is discarded, because it could quote a secret.
     let node = Arc::clone(node);
     let request =

@@ -89,7 +89,7 @@ impl Guest {
     }
 
     /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
-    pub(crate) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
+    pub(crate) async fn wait_and_check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
         let mut poll = self.poll();
         match poll.settle(&seed_addresses(seeds), newcomer()).await {
             // The admission waits for a controller, or says why the seeds reject this node.
@@ -98,8 +98,8 @@ impl Guest {
         }
     }
 
-    /// As [`Self::check_seeds`], but asks only once, because the join itself waits for a controller.
-    pub(crate) async fn check_seed(&self, seed: &HostPort) -> Result<(), Error> {
+    /// As [`Self::wait_and_check_seeds`], but asks only once, because the join itself waits for a controller.
+    pub(crate) async fn check_seed_once(&self, seed: &HostPort) -> Result<(), Error> {
         let mut poll = self.poll();
         let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
         if matches!(facts.decide(), Decision::Refuse) { Err(poll.refusal()) } else { Ok(()) }
@@ -110,7 +110,7 @@ impl Guest {
     }
 }
 
-/// As [`Guest::check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
+/// As [`Guest::wait_and_check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
 /// down during that check.
 pub(crate) async fn check_admission(
     own: Own,

@@ -93,12 +93,12 @@ impl Logins {
     }
 
     fn check_host(&self, headers: &HeaderMap) -> Result<(), Rejection> {
-        let services = self.probes.services.get();
+        let sources = self.probes.sources.get();
         let is_known = |name: &str| {
             hosts::leads_to(name, &self.host)
-                || services.is_some_and(|services| host_names::is_known(&services.handles, name))
+                || sources.is_some_and(|sources| host_names::is_known(&sources.handles, name))
         };
-        hosts::check(headers, &is_known).map_err(|foreign| match services {
+        hosts::check(headers, &is_known).map_err(|foreign| match sources {
             Some(_) => Rejection::Foreign(foreign),
             None => Rejection::Unavailable("the node is starting\n"),
         })
@@ -113,10 +113,13 @@ impl Logins {
         // Browsers always try without credentials first, so that is not a failed login.
         let value = value.ok_or(Rejection::Unauthenticated)?;
         // Until a restarted node has replayed its log, it may know a deleted user.
-        let services =
-            self.probes.services.get().filter(|services| !services.metadata.has_outdated_access());
-        let services = services.ok_or(Rejection::Unavailable("the node is starting\n"))?;
-        let image = services.metadata.image();
+        let sources = self
+            .probes
+            .sources
+            .get()
+            .filter(|sources| !sources.handles.metadata.has_outdated_access());
+        let sources = sources.ok_or(Rejection::Unavailable("the node is starting\n"))?;
+        let image = sources.handles.metadata.image();
         let login = self.passwords.check(ip, image.state().access(), value).await.map_err(
             |why| match why {
                 BasicRefusal::Wrong => Rejection::Unauthenticated,
@@ -128,8 +131,8 @@ impl Logins {
         )?;
         if MONITORING.contains(&path) {
             let session = Session::new(Principal::user(&login.user), ip, LISTENER.into());
-            let policy = services.reconciler.config.access_policy();
-            let enforced = services.reconciler.enforced(&image);
+            let policy = sources.handles.config.access_policy();
+            let enforced = sources.handles.enforced(&image);
             if !policy.authorize(enforced, &session, Operation::Describe, Resource::CLUSTER, path) {
                 return Err(Rejection::Forbidden);
             }

@@ -61,11 +61,11 @@ pub(super) async fn respond(
     };
     let deadline = Instant::now() + query.wait;
     let decision = loop {
-        let response = match probes.services.get() {
-            Some(services) => {
-                let own = || Target::Nodes(vec![services.broker.node_id()]);
+        let response = match probes.sources.get() {
+            Some(sources) => {
+                let own = || Target::Nodes(vec![sources.broker.node_id()]);
                 let question = Question::new(query.target.clone().unwrap_or_else(own));
-                services.metadata.stop_check(question).await
+                sources.handles.metadata.stop_check(question).await
             }
             None => StopCheckResponse::Unknown(probes.stage.to_owned()),
         };

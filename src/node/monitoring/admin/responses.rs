@@ -58,8 +58,8 @@ pub(super) async fn bound(
     next: Next,
 ) -> Response {
     // A node that is starting has nothing large to show.
-    let Some(services) = limiter.probes.services.get() else { return next.run(request).await };
-    let responses = services.http.admin_responses();
+    let Some(sources) = limiter.probes.sources.get() else { return next.run(request).await };
+    let responses = sources.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);
     let owner = purlin_http_server::owner(user, caller.address.ip());
     if !request.method().is_safe() {

@@ -1,18 +1,53 @@
 //! The last few minutes of this node's traffic, so that the console's charts start filled.
 
-use super::super::services::Services;
 use purlin_admin_api::health::{Activity, Sample};
+use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
 use purlin_broker::kafka::Metrics;
 use purlin_console::limits::console::SAMPLE_MS;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
 
 /// Samples that a node keeps: five minutes.
 const SAMPLES_MAX: usize = 150;
 
-/// Recent samples.
-#[derive(Debug, Default)]
-pub(crate) struct History(Mutex<Samples>);
+/// Samples the client port's counters, and keeps the recent rates.
+#[derive(Debug)]
+pub(crate) struct History {
+    kafka: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+    started: Instant,
+    samples: Mutex<Samples>,
+}
+
+impl History {
+    pub(crate) fn new(kafka: Arc<Metrics>, clock: Arc<dyn Clock>, started: Instant) -> Self {
+        Self { kafka, clock, started, samples: Mutex::default() }
+    }
+
+    /// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
+    /// of the interval, so that those of different nodes line up.
+    pub(crate) fn sample(&self) -> u64 {
+        let kafka = &self.kafka;
+        let clock = &self.clock;
+        let counters =
+            [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
+        let now = clock.now().0;
+        let interval = SAMPLE_MS.cast_signed();
+        let nearest = (now + interval / 2).div_euclid(interval) * interval;
+        self.samples.lock().push(nearest, clock.monotonic_ms(), counters);
+        (nearest + interval).abs_diff(now)
+    }
+
+    pub(super) fn current(&self) -> Activity {
+        Activity {
+            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            connections: Metrics::get(&self.kafka.connections_open),
+            samples: self.samples.lock().rates.iter().copied().collect(),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 struct Samples {
@@ -32,27 +67,6 @@ impl Samples {
             self.rates.pop_front();
         }
         self.rates.push_back(Sample(unix_ms, produced, fetched, requests));
-    }
-}
-
-/// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
-/// of the interval, so that those of different nodes line up.
-pub(crate) fn sample(services: &Services) -> u64 {
-    let kafka = &services.kafka;
-    let clock = &services.broker.clock;
-    let counters = [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
-    let now = clock.now().0;
-    let interval = SAMPLE_MS.cast_signed();
-    let nearest = (now + interval / 2).div_euclid(interval) * interval;
-    services.traffic.0.lock().push(nearest, clock.monotonic_ms(), counters);
-    (nearest + interval).abs_diff(now)
-}
-
-pub(super) fn current(services: &Services) -> Activity {
-    Activity {
-        uptime_ms: u64::try_from(services.vitals.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        connections: Metrics::get(&services.kafka.connections_open),
-        samples: services.traffic.0.lock().rates.iter().copied().collect(),
     }
 }
 

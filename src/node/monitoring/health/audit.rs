@@ -1,8 +1,7 @@
 //! Findings of the replica audit.
 
-use super::partitions::listing;
 use crate::replicas::audit::{Auditor, Mark};
-use purlin_admin_api::findings as codes;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 
 pub(super) fn findings(auditor: &Auditor) -> Vec<Finding> {

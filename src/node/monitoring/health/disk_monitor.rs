@@ -2,8 +2,8 @@
 //!
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
-use super::super::services::Services;
 use super::disk_state::{DiskState, Observation};
+use super::readiness::Readiness;
 use super::sync_speed::SyncSpeed;
 use crate::vitals::DiskFault;
 use purlin_base::env::disk::{Disk, OpenMode};
@@ -24,7 +24,7 @@ const PROBE_FILE: &str = "disk-probe";
 
 /// Starts monitoring the data directory `root`, until the shutdown.
 pub(crate) fn start(
-    services: &Arc<Services>,
+    readiness: &Arc<Readiness>,
     root: PathBuf,
     activity: Arc<Activity>,
     clients: Arc<ClientSockets>,
@@ -32,7 +32,7 @@ pub(crate) fn start(
 ) -> io::Result<()> {
     let (requests, requested) = mpsc::sync_channel(0);
     let (finished, results) = mpsc::sync_channel(1);
-    let disk = Arc::clone(&services.reconciler.disk);
+    let disk = Arc::clone(&readiness.reconciler.disk);
     spawn::thread("disk-probe", move || {
         for write in requested {
             let _ = finished.try_send(probe(&*disk, &root, write));
@@ -48,8 +48,8 @@ pub(crate) fn start(
         speed: SyncSpeed::default(),
         available_bytes: u64::MAX,
     };
-    let services = Arc::downgrade(services);
-    spawn::thread("disk-monitor", move || monitor.run(&services, &shutdown)).map(drop)
+    let readiness = Arc::downgrade(readiness);
+    spawn::thread("disk-monitor", move || monitor.run(&readiness, &shutdown)).map(drop)
 }
 
 /// Returns the free bytes. With `write`, first makes one block durable.
@@ -76,41 +76,41 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn run(mut self, services: &Weak<Services>, shutdown: &Shutdown) {
-        while let Some(services) = services.upgrade().filter(|_| !shutdown.has_begun()) {
-            self.check(&services);
-            drop(services);
+    fn run(mut self, readiness: &Weak<Readiness>, shutdown: &Shutdown) {
+        while let Some(readiness) = readiness.upgrade().filter(|_| !shutdown.has_begun()) {
+            self.check(&readiness);
+            drop(readiness);
             std::thread::sleep(Duration::from_millis(DISK_CHECK_MS));
         }
     }
 
-    fn check(&mut self, services: &Services) {
+    fn check(&mut self, readiness: &Readiness) {
         let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        let image = services.metadata.image();
-        let node = services.broker.node_id();
-        let statics = services.reconciler.statics();
+        let image = readiness.metadata.image();
+        let node = readiness.broker.node_id();
+        let statics = readiness.reconciler.statics();
         let configs = image.config_layers(None, node, &statics);
         let probed = self.results.try_recv().ok().and_then(Result::ok);
         if let Some(bytes) = probed {
             self.available_bytes = bytes;
-            services.vitals.conditions.lock().usable_bytes =
+            readiness.vitals.conditions.lock().usable_bytes =
                 bytes.saturating_sub(purlin_storage::limits::DISK_RESERVE_BYTES);
         }
         let sample = self.activity.take_sample();
         let seen = Observation {
             // Syncs that each stay below the timeout can still queue up for much longer.
-            slowest_ms: ms(sample.slowest.max(services.reconciler.flusher.longest_wait())),
+            slowest_ms: ms(sample.slowest.max(readiness.reconciler.flusher.longest_wait())),
             timeout_ms: DISK_TIMEOUT_MS.get(&configs),
             available_bytes: self.available_bytes,
-            out_of_space: services.reconciler.shared.take_space_rejection() || sample.out_of_space,
+            out_of_space: readiness.reconciler.shared.take_space_rejection() || sample.out_of_space,
             probed: probed.is_some(),
         };
-        let now_ms = services.reconciler.clock.monotonic_ms().unsigned_abs();
+        let now_ms = readiness.reconciler.clock.monotonic_ms().unsigned_abs();
         let fault = self.state.step(now_ms, seen);
         let sync_ms =
             self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);
         let _ = self.requests.try_send(fault.is_some() || self.speed.needs_probe());
-        if std::mem::replace(&mut services.vitals.conditions.lock().slow_sync_ms, sync_ms)
+        if std::mem::replace(&mut readiness.vitals.conditions.lock().slow_sync_ms, sync_ms)
             != sync_ms
         {
             match sync_ms {
@@ -118,8 +118,8 @@ impl Monitor {
                 None => purlin_base::info!("the disk is fast again"),
             }
         }
-        if std::mem::replace(&mut services.vitals.conditions.lock().disk, fault) != fault {
-            services.broker.set_disk_healthy(fault.is_none());
+        if std::mem::replace(&mut readiness.vitals.conditions.lock().disk, fault) != fault {
+            readiness.broker.set_disk_healthy(fault.is_none());
             match fault {
                 Some(fault) => purlin_base::error!(?fault, "the disk cannot take writes"),
                 None => purlin_base::info!("the disk recovered"),
@@ -128,12 +128,12 @@ impl Monitor {
 
         // Clients are disconnected if others now lead their partitions, because requests that wait
         // here would only time out.
-        let status = services.broker.status().borrow().clone();
+        let status = readiness.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
-        let unaware = replaced && image.state().is_active(node) && !services.quorum.is_read_only();
+        let unaware = replaced && image.state().is_active(node) && !readiness.quorum.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
-            && (replaced || services.metadata.is_isolated());
-        self.clients.sweep(services.vitals.is_serving() && (unaware || blocked));
+            && (replaced || readiness.metadata.is_isolated());
+        self.clients.sweep(readiness.vitals.is_serving() && (unaware || blocked));
     }
 }

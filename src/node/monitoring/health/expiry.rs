@@ -1,15 +1,17 @@
-//! Findings about what decides expiry: the nodes' defaults, and this node's clock.
+//! Findings about what decides expiry: the nodes' defaults and bucket, and this node's clock.
 
-use super::partitions::listing;
 use crate::membership::clock::{CheckedClock, ClockStatus};
 use crate::replicas::reconcile::{Fetchers, Reconciler};
-use purlin_admin_api::findings as codes;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::env::clock::Clock as _;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_metadata::Image;
+use purlin_metadata::state::State;
 use purlin_metadata::state::configs::defaults::{self, Difference};
-use purlin_settings::broker::RETAINED_DEFAULTS;
+use purlin_metadata::state::configs::remote_url;
+use purlin_settings::broker::{REMOTE_URL, RETAINED_DEFAULTS};
 
 const SUSPENDED: &str = "time-based retention, compaction and the expiry of offsets, producers and transactional ids \
      are suspended here";
@@ -59,7 +61,7 @@ pub(crate) fn findings<F: Fetchers>(
 }
 
 /// Formats a difference, as in `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
-pub(super) fn describe(Difference { name, nodes, kept }: &Difference) -> String {
+fn describe(Difference { name, nodes, kept }: &Difference) -> String {
     let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
     let one = |(value, ids): (&String, &Vec<NodeId>)| {
         if ids.is_empty() {
@@ -70,4 +72,17 @@ pub(super) fn describe(Difference { name, nodes, kept }: &Difference) -> String 
         format!("{} on {noun} {}", shown(value), ids.join(","))
     };
     format!("{name}={} ({})", shown(kept), nodes.iter().map(one).collect::<Vec<_>>().join("; "))
+}
+
+/// Reports nodes whose settings name different object stores.
+pub(super) fn differing_urls(state: &State) -> Option<Finding> {
+    let votes = Some(remote_url::configured(state)).filter(|votes| votes.len() > 1)?;
+    let nodes = votes.into_iter().map(|(url, ids)| (url.to_owned(), ids)).collect_tree();
+    let kept = remote_url::in_force(state)?.to_owned();
+    let message = format!(
+        "the nodes name different object stores, and the most common one applies: {}; restart the \
+         wrong nodes with the right URL",
+        describe(&Difference { name: REMOTE_URL.name, nodes, kept })
+    );
+    Some(codes::REMOTE_URL_DIFFERS.finding(message))
 }

@@ -1,7 +1,7 @@
 //! Findings about the consumer groups that this node coordinates.
 
-use super::partitions::listing;
 use crate::background::lag::{Lags, Reading};
+use purlin_admin_api::findings::listing;
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::{findings as codes, span};
 

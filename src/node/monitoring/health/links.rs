@@ -1,30 +1,34 @@
 //! Findings about the links to other nodes.
 
-use super::super::services::Services;
-use super::partitions::listing;
-use purlin_admin_api::findings as codes;
+use crate::membership::broker::Broker;
+use crate::network::links::Monitor;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
 
-pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
-    let image = services.metadata.image();
-    let links = services.metadata.links();
-    let own = services.broker.node_id();
+pub(super) fn findings(
+    monitor: &Monitor,
+    broker: &Broker,
+    metadata: &purlin_metadata::Handle,
+) -> impl Iterator<Item = Finding> + use<> {
+    let image = metadata.image();
+    let links = metadata.links();
+    let own = broker.node_id();
     let name = |node: NodeId| {
         let address = image.state().node(node).map_or("", |node| &node.rpc);
         format!("node {own} to node {node} at {address}")
     };
     let mut broken = Vec::new();
-    for (node, via) in services.links.detours() {
+    for (node, via) in monitor.detours() {
         broken.push(format!("{} (relayed through node {via})", name(node)));
     }
     // A node that the controller has lost too is reported as down.
-    let is_current = !services.metadata.may_be_fenced();
+    let is_current = !metadata.may_be_fenced();
     for node in links.unreachable.iter().filter(|node| is_current && image.is_alive(**node)) {
         broken.push(format!("{} (no relay)", name(*node)));
     }
     let locked_out = links.locked_out.iter().map(|node| format!("node {node}")).collect();
-    let advertised = &services.broker.registration.rpc;
+    let advertised = &broker.registration.rpc;
     let all = [
         listing(codes::LINK_BROKEN, "broken links", broken, "check the network and firewalls"),
         listing(

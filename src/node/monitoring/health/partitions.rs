@@ -1,9 +1,8 @@
 //! Findings about the replicas on this node. Takes every partition's lock.
 
 use crate::replicas::reconcile::{Fetchers, Reconciler};
-use purlin_admin_api::findings as codes;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
-use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{NodeId, Offset};
 use purlin_metadata::Image;
 use purlin_storage::{CorruptionKind, Reason, WAL_DIR};
@@ -11,9 +10,6 @@ use std::fmt::Display;
 
 /// Milliseconds that a write may wait before health reports its partition.
 const WRITE_WAIT_MS_MAX: i64 = 3_000;
-
-/// Items that one finding names.
-const FINDING_ITEMS_MAX: usize = 5;
 
 pub(super) fn findings(
     reconciler: &Reconciler,
@@ -191,18 +187,4 @@ fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
         listing(codes::ELECTION_WAITING, "elections are waiting", waiting.collect(), start),
         listing(codes::POSSIBLE_LOSS, "elected after an outage", risky.collect(), check),
     ]
-}
-
-/// One finding for all `items` of a kind, if there are any.
-pub(crate) fn listing(
-    code: codes::Code,
-    what: &str,
-    mut items: Vec<String>,
-    next: &str,
-) -> Option<Finding> {
-    items.sort_dyn();
-    let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);
-    items.truncate(FINDING_ITEMS_MAX);
-    items.extend((omitted > 0).then(|| format!("and {omitted} more")));
-    (!items.is_empty()).then(|| code.finding(format!("{what}: {}; {next}", items.join(", "))))
 }

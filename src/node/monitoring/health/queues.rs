@@ -1,17 +1,20 @@
 //! Findings about the share-partitions that this node leads.
 
-use super::super::services::Services;
-use super::partitions::listing;
-use purlin_admin_api::findings as codes;
+use crate::replicas::reconcile::Reconciler;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::{Finding, Impact};
 use purlin_admin_api::queues::{QueueFigures, REDRIVE_PREFIX};
-use purlin_broker::delivery::lacks_author;
+use purlin_broker::delivery::{Delivery, lacks_author};
 use purlin_broker::limits::delivery::SHARE_PARTITIONS_MAX;
 use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 
-pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let mut queues = services.delivery.figures();
+pub(super) fn findings(
+    delivery: &Delivery,
+    reconciler: &Reconciler,
+    metadata: &purlin_metadata::Handle,
+) -> Vec<Finding> {
+    let mut queues = delivery.figures();
     // Redrive groups have no jobs, only a position.
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
     let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
@@ -62,39 +65,39 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
             "they wait until the bucket serves them; see docs/using/QUEUES.md",
         ),
     ];
-    let full = services.delivery.is_full().then(|| {
+    let full = delivery.is_full().then(|| {
         let message = format!(
             "it leads {SHARE_PARTITIONS_MAX} share-partitions, and refuses more; delete unused \
              share groups, or add nodes"
         );
         codes::SHARE_PARTITIONS_EXHAUSTED.finding(message)
     });
-    let crowded = services.delivery.is_crowded().then(|| {
+    let crowded = delivery.is_crowded().then(|| {
         let message = "it leads so many share-partitions that each user may open only 1,000 more; \
                        delete unused share groups";
         codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message)
     });
-    let unstored = services.delivery.is_store_full().then(|| {
+    let unstored = delivery.is_store_full().then(|| {
         let message = "a coordinator cannot store more delivery state; delete unused share groups";
         codes::SHARE_STATE_FULL.finding(message)
     });
-    let unindexed = services.delivery.is_index_full().then(|| {
+    let unindexed = delivery.is_index_full().then(|| {
         let message = "a coordinator cannot store more due times and keys, so a new leader will read \
                        waiting jobs from the log; delete unused share groups";
         codes::SHARE_STATE_FULL.with_impact(Impact::Notice).finding(message)
     });
     of_jobs
         .into_iter()
-        .chain([full.or(crowded), unstored.or(unindexed), unchecked(services)])
+        .chain([full.or(crowded), unstored.or(unindexed), unchecked(reconciler, metadata)])
         .flatten()
         .collect()
 }
 
 /// On the controller: the groups whose dead letters have the rights of no known user.
-fn unchecked(services: &Services) -> Option<Finding> {
-    let image = services.metadata.image();
-    let applies = image.controller() == Some(services.reconciler.node)
-        && services.reconciler.config.access_policy().is_enabled();
+fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Option<Finding> {
+    let image = metadata.image();
+    let applies = image.controller() == Some(reconciler.node)
+        && reconciler.config.access_policy().is_enabled();
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
         let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.trim().is_empty())?;

@@ -1,9 +1,8 @@
 //! Names the replication rates that keep this node's replicas out of sync.
 
-use super::partitions::listing;
 use crate::replicas::reconcile::Reconciler;
 use crate::replicas::reconcile::throttles::{CopyRate, RateOrigin};
-use purlin_admin_api::findings as codes;
+use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
 use purlin_metadata::state::Partition;

@@ -1,0 +1,130 @@
+//! What a node remembers of the restore point that is being taken, and of its latest snapshots.
+
+use super::jobs::{Jobs, Outcome};
+use crate::limits::{FLUSH_MS_MAX, POINT_ABANDONED_MS};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::point::{Saved, Snapshot};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_replication::partition::Hold;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// Identifies a partition in one leader epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Led {
+    pub topic: TopicId,
+    pub index: PartitionIndex,
+    pub epoch: LeaderEpoch,
+}
+
+/// The restore point that is being taken, and this node's latest snapshots.
+#[derive(Debug, Default)]
+pub struct Points {
+    pub(crate) current: Mutex<Option<CurrentPoint>>,
+    pub(crate) jobs: Jobs,
+    pub(crate) snapshots: Mutex<BTreeMap<Led, CheckedSnapshot>>,
+    /// How many points were requested on this node.
+    requested: watch::Sender<u64>,
+    /// How many of those have ended, and whether the last succeeded.
+    served: watch::Sender<(u64, bool)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct CurrentPoint {
+    pub(crate) id: u64,
+    pub(crate) requested_at: Instant,
+    /// The holds that keep the cleaner from the polled offsets. `None` once the uploads have begun.
+    pub(crate) holds: Option<BTreeMap<Led, Hold>>,
+}
+
+/// A partition's latest snapshot, and the result of its last check.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CheckedSnapshot {
+    pub(crate) saved: Saved,
+    pub(crate) checked: Instant,
+    pub(crate) is_corrupt: bool,
+}
+
+impl Points {
+    /// The topic that an error of [`Self::poll_offsets`] or [`Self::save`] names. Their released RPCs carry
+    /// only the text.
+    pub fn topic_at_fault(error: &str) -> Option<&str> {
+        let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
+        index.parse::<u32>().is_ok().then_some(topic)
+    }
+
+    /// Has the cluster take a restore point. Returns whether that succeeded in time.
+    pub async fn take_now(&self) -> bool {
+        self.requested.send_modify(|count| *count += 1);
+        let ticket = *self.requested.borrow();
+        let mut served = self.served.subscribe();
+        let ended = served.wait_for(|(count, _)| *count >= ticket);
+        matches!(
+            timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await,
+            Ok(Ok(outcome)) if outcome.1
+        )
+    }
+
+    /// Waits for a call of [`Self::take_now`], and serves all calls so far with `take`.
+    pub async fn serve_requests(&self, take: impl Future<Output = bool>) {
+        let (served, _) = *self.served.borrow();
+        drop(self.requested.subscribe().wait_for(|count| *count > served).await);
+        let ticket = *self.requested.borrow();
+        let is_taken = take.await;
+        self.served.send_replace((ticket, is_taken));
+    }
+
+    /// Forgets an abandoned point, and former leaderships.
+    pub(super) fn maintain(&self, image: &Image, node: NodeId) {
+        self.end_if(|current| {
+            current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
+        });
+        self.snapshots.lock().retain(|led, _| {
+            let topic = image.topic_by_id(led.topic).filter(|topic| image.has_snapshots(topic));
+            topic
+                .and_then(|topic| topic.partition(led.index))
+                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led.epoch))
+        });
+    }
+
+    pub(super) fn snapshot(&self, led: Led) -> Option<Snapshot> {
+        self.snapshots.lock().get(&led)?.saved.snapshot
+    }
+
+    /// Makes the next point take a new snapshot.
+    pub(super) fn note_corruption(&self, led: Led) {
+        self.snapshots.lock().entry(led).and_modify(|snapshot| snapshot.is_corrupt = true);
+    }
+
+    /// What is known of a snapshot, unless it is due for a check.
+    pub(crate) fn checked(&self, led: Led, interval_ms: u64) -> Option<CheckedSnapshot> {
+        let known = self.snapshots.lock().get(&led).copied();
+        known.filter(|snapshot| {
+            !snapshot.is_corrupt && snapshot.checked.elapsed() < Duration::from_millis(interval_ms)
+        })
+    }
+
+    pub fn abandon(&self, point: u64) {
+        self.end_if(|current| current.id == point);
+    }
+
+    fn end_if(&self, is_over: impl FnOnce(&mut CurrentPoint) -> bool) {
+        let mut current = self.current.lock();
+        current.take_if(is_over);
+        self.jobs.retain(current.as_ref().map(|current| current.id));
+    }
+
+    /// The topics whose uploads for this point have begun, and not ended.
+    pub fn uploading(&self, point: u64) -> Vec<TopicId> {
+        self.jobs.running(point)
+    }
+
+    /// Lets the uploads of a topic outlast their point. Returns `None` until they end.
+    pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
+        self.jobs.follow(point, topic)
+    }
+}

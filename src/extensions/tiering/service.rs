@@ -1,0 +1,210 @@
+//! The state that the tasks of tiering share on one node.
+
+use crate::competitors::CompetingClusters;
+use crate::limits::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
+use crate::proof::{Intent, Proof};
+use crate::{Error, PartitionStatus, Points, Proposal, Quorum, Status, commit, handle, turns};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::LeaderEpoch;
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_broker::handles::Core;
+use purlin_bucket::Bucket;
+use purlin_metadata::state::bounds::{Advance, Bound};
+use purlin_metadata::state::bucket;
+use purlin_remote::{Reader, Remote, Store};
+use purlin_replication::partition::Partition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Access {
+    pub(crate) url: Option<String>,
+    pub(crate) link: Option<Store>,
+    /// Whether this cluster is known to hold the bucket, and no other copy of it.
+    pub(crate) is_proven: bool,
+    pub(crate) unwatched: Option<String>,
+    pub(crate) fenced: Option<String>,
+    pub(crate) uncollected: Option<String>,
+    pub(crate) problem: Option<String>,
+}
+
+/// A node's part in tiering.
+#[derive(Debug)]
+pub struct Tiering {
+    pub(crate) host: Arc<Core>,
+    pub(crate) metadata: Arc<dyn Quorum>,
+    pub(crate) remote: Arc<Remote>,
+    pub(crate) access: Mutex<Access>,
+    pub(crate) leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
+    pub(crate) commits: commit::Commits,
+    /// This node's evidence that the bucket is not ahead.
+    pub(crate) proof: tokio::sync::Mutex<Option<Proof>>,
+    pub(crate) competitors: CompetingClusters,
+    pub(crate) points: Points,
+    pub(crate) rounds: Semaphore,
+    pub(crate) round_turns: turns::Turns,
+    /// Makes topics take turns for the upload quota and the upload memory.
+    pub(crate) object_turns: turns::Turns,
+    /// The memory for objects that are being uploaded, with one permit for each byte.
+    pub(crate) upload_memory: Semaphore,
+    pub(crate) upload_bytes_max: usize,
+}
+
+impl Tiering {
+    /// Creates the service, and installs the remote reader for the partitions of `host`. Nothing
+    /// runs until [`Self::run`].
+    pub fn new(host: Arc<Core>, metadata: Arc<dyn Quorum>) -> Arc<Self> {
+        let upload_bytes_max =
+            host.config.memory_budget().share(Pool::UPLOADS).max(OBJECT_BYTES as usize);
+        let remote = Arc::<Remote>::default();
+        host.table.set_remote_reader(Box::new(Reader(Arc::clone(&remote))));
+        Arc::new(Self {
+            host,
+            metadata,
+            remote,
+            access: Mutex::default(),
+            leaders: Mutex::default(),
+            commits: commit::Commits::default(),
+            proof: Default::default(),
+            competitors: CompetingClusters::default(),
+            points: Points::default(),
+            rounds: Semaphore::new(ROUNDS_MAX),
+            round_turns: turns::Turns::default(),
+            object_turns: turns::Turns::default(),
+            upload_memory: Semaphore::new(upload_bytes_max),
+            upload_bytes_max,
+        })
+    }
+
+    /// The held bytes and the limit of each pool.
+    pub fn memory(&self) -> [(Pool, usize, usize); 2] {
+        let cache_bytes_max = self.settings(&self.metadata.image()).cache_bytes;
+        [
+            (
+                Pool::UPLOADS,
+                self.upload_bytes_max - self.upload_memory.available_permits(),
+                self.upload_bytes_max,
+            ),
+            (
+                Pool::REMOTE_CACHE,
+                self.status().counts.cache_bytes as usize,
+                cache_bytes_max as usize,
+            ),
+        ]
+    }
+
+    /// The root of `purlin.remote.url`, once this node may write there.
+    pub fn bucket(&self) -> Option<Bucket> {
+        self.store().ok().map(|store| store.bucket().clone())
+    }
+
+    /// The runtime for requests to the bucket, once this node has connected to it.
+    pub fn runtime(&self) -> Result<tokio::runtime::Handle, purlin_remote::Error> {
+        self.remote.link().map(|(_, runtime)| runtime)
+    }
+
+    pub(crate) fn store(&self) -> Result<Store, Error> {
+        let access = self.access.lock();
+        let store = access.link.clone().filter(|_| access.is_proven);
+        store.ok_or_else(|| match (&access.fenced, &access.problem) {
+            (Some(cause), _) => Error::Fenced(cause.clone()),
+            (None, Some(problem)) => purlin_remote::Error::Unavailable(problem.clone()).into(),
+            (None, None) => Error::Superseded,
+        })
+    }
+
+    /// Checks that this cluster still holds the bucket. Call it before a write under `prefix` that
+    /// belongs to no topic.
+    pub async fn permit_write(&self, prefix: ClusterId) -> Result<(), String> {
+        self.permit(prefix, Intent::Write(None)).await.map_err(|error| error.to_string())
+    }
+
+    /// Reads and writes the bucket once.
+    pub async fn probe(&self) -> Result<(), Error> {
+        self.permit(self.metadata.image().bucket_prefix(), Intent::Probe).await
+    }
+
+    pub fn points(&self) -> &Points {
+        &self.points
+    }
+
+    /// Waits until one more partition may change its tier.
+    pub(crate) async fn begin_round(&self, topic: TopicId) -> Option<SemaphorePermit<'_>> {
+        self.round_turns.wait(topic, self.rounds.acquire()).await.ok()
+    }
+
+    pub(crate) fn random(&self) -> u64 {
+        u128::from_be_bytes(self.metadata.random_id()) as u64
+    }
+
+    /// Commits a change of the bucket's state to the metadata.
+    pub(crate) async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
+        self.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
+    }
+
+    /// Uploads the stable records of the led partitions, except where that fails. The caller bounds
+    /// the wait.
+    pub async fn flush(&self) {
+        self.leaders.lock().values().for_each(handle::Handle::flush);
+        while self.store().is_ok() && self.leaders.lock().values().any(handle::Handle::is_flushing)
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(LOOK_MS / 10)).await;
+        }
+    }
+
+    /// Returns the status. It takes no partition's lock, so it responds while a disk hangs.
+    pub fn status(&self) -> Status {
+        let image = self.metadata.image();
+        let now_ms = self.host.clock.monotonic_ms();
+        let leaders = self.leaders.lock();
+        let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
+            let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
+            let partition = self.host.table.by_id(topic, index)?;
+            let report = leader.report();
+            Some(PartitionStatus {
+                name: partition.topic_partition().clone(),
+                remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
+                lag_bytes: report.pending_bytes,
+                lag_ms: report.due_since_ms.map_or(0, |since| now_ms.abs_diff(since)),
+                problem: report.problem,
+                unreadable: partition.tiers.unreadable(),
+            })
+        });
+        let partitions = partitions.collect();
+        let counts = self.remote.counts();
+        let Access { url, problem, fenced, unwatched, uncollected, .. } =
+            self.access.lock().clone();
+        let is_disputed = self.competitors.is_disputed();
+        Status { url, problem, fenced, is_disputed, unwatched, uncollected, partitions, counts }
+    }
+
+    /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips
+    /// those of a deposed leader, so the caller has to check the result.
+    pub(super) async fn commit(
+        &self,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        bounds: &[Bound],
+    ) -> Result<LogBounds, Error> {
+        let topic = partition.topic_id();
+        let index = partition.topic_partition().partition;
+        let advances = bounds.iter().flat_map(|bound| {
+            Advance::new(topic, index, epoch, *bound)
+                .with_commit(|start| partition.commits().commit_deleted_by(start))
+        });
+        self.commits.submit(advances.collect()).await?;
+        let image = self.metadata.image();
+        let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
+        let partition = Arc::clone(partition);
+        let adopt = move || {
+            partition.history().set_bounds(decided);
+            partition.history().adopt_log_start();
+        };
+        spawn::blocking("local retention", adopt).await;
+        Ok(decided)
+    }
+}

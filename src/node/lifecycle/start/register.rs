@@ -1,0 +1,211 @@
+//! The fourth stage of a start: the broker registers, opens its partitions and is unfenced.
+
+use super::startup::{Outcome, Startup};
+use crate::Error;
+use crate::background::defaults;
+use crate::data_dir;
+use crate::lifecycle::Parts;
+use crate::membership::broker::{Broker, Gone};
+use crate::membership::clock::CheckedClock;
+use crate::membership::ownership::Ownership;
+use crate::membership::provisioning::Provisioner;
+use crate::membership::{changes, version};
+use crate::replicas::controller_requests;
+use crate::replicas::reconcile::Reconciler;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_broker::handles::Handles;
+use purlin_metadata::Admission;
+use purlin_metadata::limits::REGISTRATION_MS_MAX;
+use purlin_metadata::state::configs::voters;
+use purlin_settings::broker;
+use purlin_settings::config::BrokerConfig;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Registers the broker and opens its partitions. Returns what is left to provision, or `None` if
+/// `interrupt` completes first.
+pub(super) fn register(
+    startup: &mut Startup,
+    ownership: &mut Ownership,
+    parts: &mut Parts,
+    handles: &Arc<Handles>,
+    interrupt: impl Future<Output = ()>,
+) -> Result<Option<Provisioner>, Error> {
+    let mut interrupt = std::pin::pin!(interrupt);
+    let registered = startup.control.block_on(async {
+        let registering = Box::pin(register_broker(startup, &parts.metadata, &parts.broker));
+        tokio::select! {
+            () = &mut interrupt => Ok(false),
+            result = ownership.guard(&parts.broker.peers, registering) => result.map(|()| true),
+        }
+    })?;
+    if !registered {
+        return Ok(None);
+    }
+    let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
+    let mut provisioner =
+        Provisioner::new(startup.config.broker.provisions(), startup.dir.root(), is_new);
+    startup.dir.initialised()?;
+    startup.dir.joined()?;
+    let reconciled = follow_metadata(startup, parts)?;
+    ownership.registered();
+    let preparing = async {
+        await_unfenced(parts, &startup.checked_clock, reconciled).await?;
+        // Declared topics are created before a client can create them with other settings.
+        Box::pin(provisioner.attempt(handles)).await;
+        Ok(Outcome::Ready)
+    };
+    let outcome = startup.control.block_on(async {
+        tokio::select! {
+            () = &mut interrupt => Ok(Outcome::Interrupted),
+            error = parts.broker.ended() => Err(error),
+            result = preparing => result,
+        }
+    })?;
+    Ok(matches!(outcome, Outcome::Ready).then_some(provisioner))
+}
+
+/// Registers this process with the controller, under the node id in the directory.
+async fn register_broker(
+    startup: &Startup,
+    metadata: &purlin_metadata::Handle,
+    broker: &Broker,
+) -> Result<(), Error> {
+    let identity = startup.dir.identity();
+    if startup.dir.is_initialising() {
+        version::bootstrap(metadata).await?;
+        // The first node lets itself in.
+        let admission = Admission {
+            directory: identity.directory_id,
+            wanted: Some(identity.node_id),
+            rpc: startup.advertised_rpc.clone(),
+        };
+        let admitted = metadata.admit(admission).await;
+        let outcome = admitted.map_err(|error| Error::Metadata(error.to_string()))?;
+        outcome.map_err(|refusal| Error::NotRegistered(refusal.message))?;
+    }
+    // A member waits indefinitely. A first registration that fails suggests a wrong address.
+    let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
+    broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
+    warn_of_other_voters(&startup.config.broker, &metadata.image());
+    let Some(security) = &startup.security else { return Ok(()) };
+    let endpoints = startup.listeners.endpoints();
+    security.provide_administrator(metadata, &startup.config.broker, &endpoints).await
+}
+
+/// Starts the tasks of a registered broker. The result shows the last reconciled image.
+fn follow_metadata(
+    startup: &Startup,
+    parts: &mut Parts,
+) -> Result<watch::Receiver<Option<Reconciled>>, Error> {
+    let Parts { reconciler, notices, metadata, broker, stop_background, tasks, .. } = parts;
+    let stop = || stop_background.clone();
+    reconciler.fetchers.set_broker_epoch(broker.epoch());
+    let interval = Duration::from_millis(startup.config.broker.heartbeat_interval_ms());
+    tasks.push(startup.spawn_control("heartbeats", Arc::clone(broker).beat(interval, stop())));
+    let recorder =
+        version::Recorder::new(&startup.dir, Arc::clone(&startup.disk), metadata.clone());
+    recorder.record()?;
+
+    let (reconciled, receiver) = watch::channel(None);
+    let following = follow(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
+    let proposing = controller_requests::carry(
+        Arc::clone(&notices.controller_requests),
+        Arc::clone(broker),
+        Arc::clone(&reconciler.table),
+        stop(),
+    );
+    let disk = Arc::clone(&startup.disk);
+    let root = startup.dir.root().to_owned();
+    tasks.extend([
+        startup.spawn_control("disk reserve", data_dir::reserve::maintain(disk, root, stop())),
+        startup.spawn_control("reconcile", following),
+        startup
+            .spawn_control("change log", changes::log(metadata.clone(), broker.node_id(), stop())),
+        startup.spawn_control("petitions", proposing),
+        startup.spawn_control("metadata version", recorder.follow(stop())),
+    ]);
+    Ok(receiver)
+}
+
+/// Waits until the partitions are open, the controller has unfenced this node, and the partitions
+/// reflect that.
+async fn await_unfenced(
+    parts: &Parts,
+    clock: &CheckedClock,
+    mut reconciled: watch::Receiver<Option<Reconciled>>,
+) -> Result<(), Error> {
+    let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
+    parts.broker.seeds.refuse_if_apart(&parts.broker).await?;
+    // The first reconciled image is at least as new as the registration.
+    reconciled.wait_for(Option::is_some).await.map_err(ended)?;
+    // Losses are reported first, or the node could be elected for records that it has lost.
+    parts.notices.controller_requests.all_reported().await;
+    // The defaults are published before the node gets records that other nodes' defaults might
+    // delete.
+    defaults::publish(&parts.reconciler, &parts.metadata).await;
+    // The clock is compared before the node assigns any timestamp.
+    clock.compared().await;
+    parts.broker.set_ready();
+    parts.broker.unfenced().await;
+    // The heartbeat response can arrive before this node has applied the entry that unfences it.
+    reconciled
+        .wait_for(|reconciled| reconciled.is_some_and(|image| image.alive))
+        .await
+        .map_err(ended)?;
+    Ok(())
+}
+
+/// The state of the newest image that the reconciler has applied.
+#[derive(Debug, Clone, Copy)]
+struct Reconciled {
+    /// Whether this node is unfenced in that image.
+    alive: bool,
+}
+
+/// Warns if the voters setting differs from the stored value. It applies only to a new cluster.
+fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
+    let key = broker::METADATA_VOTERS;
+    if let Some(own) = key.given(settings)
+        && let Some(stored) = voters::stored(image.state())
+        && own != stored
+    {
+        purlin_base::warn!(
+            "{key}={own} has no effect, because the cluster has stored {stored}; remove the \
+             setting, or run `purlin quorum set-voters {own}`"
+        );
+    }
+}
+
+/// Applies each new metadata image to the partitions, until the shutdown.
+async fn follow(
+    reconciler: Arc<Reconciler>,
+    broker: Arc<Broker>,
+    reconciled: watch::Sender<Option<Reconciled>>,
+    mut shutdown: Shutdown,
+) {
+    let mut updates = broker.metadata.subscribe();
+    loop {
+        let next = tokio::select! {
+            () = shutdown.wait() => return,
+            next = updates.next() => next,
+        };
+        let Some((image, delta)) = next else { return };
+        let alive = image.is_alive(broker.node_id());
+        if image.state().node(broker.node_id()).is_some_and(|node| node.removed) {
+            let reason = format!("node {} was removed from the cluster", broker.node_id());
+            broker.gone(Gone::Removed(reason));
+        }
+        let worker = Arc::clone(&reconciler);
+        let applied_count = image.applied_count();
+        let done = spawn::blocking("reconcile", move || worker.apply(&image, &delta)).await;
+        if done.is_none() {
+            purlin_base::error!("the partitions no longer follow the metadata; restart the node");
+            return;
+        }
+        broker.metadata.set_taken_up(applied_count);
+        reconciled.send_replace(Some(Reconciled { alive }));
+    }
+}

@@ -1,0 +1,91 @@
+//! What every stage of a start works with: the settings, the directory, the ports and the runtimes.
+
+use crate::data_dir::DataDir;
+use crate::lifecycle::Signals;
+use crate::membership::clock::CheckedClock;
+use crate::network::listeners::Listeners;
+use crate::secure::{AdminFile, Security};
+use crate::tasks::Task;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_watch::Activity;
+use purlin_base::env::spawn;
+use purlin_base::types::IncarnationId;
+use purlin_broker::kafka;
+use purlin_rpc::Own;
+use purlin_security::trust::Trust;
+use purlin_settings::config::NodeConfig;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::runtime::Runtime;
+
+/// What a node runs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Host {
+    /// A process of its own, so it reports to systemd and handles signals.
+    Process,
+    /// A test, or `purlin dev`.
+    Program,
+}
+
+/// Whether a stage ran to its end, or a signal stopped it.
+pub(super) enum Outcome {
+    Ready,
+    Interrupted,
+}
+
+/// A process that has taken its directory and bound its ports.
+pub(super) struct Startup {
+    pub(super) incarnation: IncarnationId,
+    pub(super) listeners: Listeners,
+    /// `None` on a plaintext node.
+    pub(super) security: Option<Security>,
+    pub(super) tap: Option<Arc<dyn kafka::Tap>>,
+    /// The rpc address that is advertised to other nodes.
+    pub(super) advertised_rpc: String,
+    pub(super) addresses: [SocketAddr; 3],
+    pub(super) config: NodeConfig,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) disk_activity: Arc<Activity>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// The same clock as `clock`, with its concrete type.
+    pub(super) checked_clock: Arc<CheckedClock>,
+    pub(super) dir: DataDir,
+    pub(super) started: Instant,
+    pub(super) host: Host,
+    /// Present if the node has listened for signals during a migration.
+    pub(super) signals: Option<Signals>,
+    pub(super) control: Runtime,
+    pub(super) data: Runtime,
+}
+
+impl Startup {
+    pub(super) fn admin_file(&self) -> Option<AdminFile> {
+        Some(self.security.as_ref()?.admin_file(&self.config.broker, &self.listeners.endpoints()))
+    }
+
+    pub(super) fn trust(&self) -> Option<Arc<Trust>> {
+        self.security.as_ref().map(Security::trust)
+    }
+
+    pub(super) fn spawn_control(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Task {
+        let _inside = self.control.enter();
+        spawn::spawn(name, task)
+    }
+
+    /// The identity that this process presents to other nodes.
+    pub(super) fn own(&self) -> Own {
+        let identity = self.dir.identity();
+        Own {
+            cluster_id: identity.cluster_id,
+            node_id: identity.node_id,
+            incarnation: self.incarnation,
+            rpc: self.advertised_rpc.clone(),
+        }
+    }
+}
