@@ -132,7 +132,7 @@ impl DataDir {
         if !is_new && !exists(dir.raft_dir())? && !exists(dir.state_dir())? {
             return Err(Error::NoMetadata { dir: root });
         }
-        dir.make_lasting().map_err(unusable)?;
+        dir.create_and_sync_dirs().map_err(unusable)?;
         // Clients need the CA's certificate, and the node's key has a mode of its own.
         privacy::close_with_entries(&root, &["tls"]);
         Ok(dir)
@@ -140,7 +140,7 @@ impl DataDir {
 
     /// Creates `logs`, and syncs it, the data directory and its parent. This runs at each start,
     /// because an earlier process may have been killed before it synced them.
-    fn make_lasting(&self) -> io::Result<()> {
+    fn create_and_sync_dirs(&self) -> io::Result<()> {
         let logs = self.logs_dir();
         self.disk.create_dir_all(&logs)?;
         self.disk.sync_dir(&logs)?;

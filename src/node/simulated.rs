@@ -11,7 +11,7 @@ pub use services::{Refusal, Services, Transactor};
 pub use upkeep::{Symptom, Upkeep};
 
 use super::membership::clock::CheckedClock;
-use super::replicas::controller_requests::{ControllerRequests, Fate, Request};
+use super::replicas::controller_requests::{ControllerRequests, ProposalOutcome, Request};
 use super::replicas::reconcile::{Fetchers, Reconciler, removal};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -140,7 +140,7 @@ impl Host {
     /// Takes the response to [`Self::proposal`], or `None` if the outcome is indeterminate.
     pub fn proposed(&mut self, response: Option<Response>) {
         let Some(request) = self.requests.pop_front() else { return };
-        let fate = response.map_or(Fate::Unknown, Fate::Responded);
+        let fate = response.map_or(ProposalOutcome::Unknown, ProposalOutcome::Responded);
         self.reconciler.controller_requests.completed(
             request,
             fate,

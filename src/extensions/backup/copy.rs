@@ -108,7 +108,10 @@ impl<'a> Copier<'a> {
             }
             self.start_over();
         }
-        Err(self.outrun("removes tombstones or transaction markers", "raise delete.retention.ms"))
+        Err(self.compacted_too_fast(
+            "removes tombstones or transaction markers",
+            "raise delete.retention.ms",
+        ))
     }
 
     /// Copies until the end is no older than the last gap, so that the copy has every record that
@@ -136,7 +139,7 @@ impl<'a> Copier<'a> {
                 self.burst.get_or_insert(0);
             }
         }
-        Err(self.outrun("removes new records", "raise min.compaction.lag.ms"))
+        Err(self.compacted_too_fast("removes new records", "raise min.compaction.lag.ms"))
     }
 
     async fn copy_to_end(
@@ -292,7 +295,7 @@ impl<'a> Copier<'a> {
     }
 
     /// The error for a partition that is compacted faster than it is copied.
-    fn outrun(&self, how: &str, remedy: &str) -> Error {
+    fn compacted_too_fast(&self, how: &str, remedy: &str) -> Error {
         let name = &self.topic.name;
         let index = self.index;
         Error::refused(

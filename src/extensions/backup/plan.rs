@@ -356,7 +356,7 @@ impl<'a> Job<'a> {
     }
 
     /// Whether the topic keeps fewer replicas than it had, although nobody asked for that.
-    pub(super) fn stays_short(&self, topic: &Topic, brokers: Brokers) -> bool {
+    pub(super) fn has_unrequested_fewer_replicas(&self, topic: &Topic, brokers: Brokers) -> bool {
         self.is_replication_reduced(topic, brokers) && !brokers.raise_factors
     }
 

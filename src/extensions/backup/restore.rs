@@ -121,7 +121,7 @@ impl<'a> Job<'a> {
             let topics = self.snapshot.topics.iter().filter(|topic| filter(topic));
             topics.map(|topic| topic.name.as_str()).collect()
         };
-        let reduced = names(&|topic| self.stays_short(topic, plan.brokers));
+        let reduced = names(&|topic| self.has_unrequested_fewer_replicas(topic, plan.brokers));
         if !reduced.is_empty() {
             meter.warn(format!("fewer replicas than in the source: {}", listed(&reduced)));
         }

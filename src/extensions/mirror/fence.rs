@@ -137,7 +137,7 @@ fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
 
 /// Fences the source where that is ordered, and keeps the state of each fence current. It runs on
 /// the controller.
-pub(super) async fn pursue(task: &Task) {
+pub(super) async fn maintain_fences(task: &Task) {
     let mut connected = None;
     let mut failing_since = None;
     loop {

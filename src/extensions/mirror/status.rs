@@ -2,7 +2,7 @@
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
-use super::node::board::{Board, Duty};
+use super::node::board::{DirectorJob, MirrorProgress};
 use super::node::calls::{self, Call};
 use super::node::{Node, Task};
 use super::readiness;
@@ -32,7 +32,7 @@ pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String
 
 /// This node's board, without what the node reported in an earlier leader epoch or as a former
 /// controller.
-pub(super) fn local(task: &Task) -> Board {
+pub(super) fn local(task: &Task) -> MirrorProgress {
     let mut board = task.board(|board| board.clone());
     let image = task.node.image();
     board.partitions.retain(|(topic, index), progress| {
@@ -47,9 +47,9 @@ pub(super) fn local(task: &Task) -> Board {
 }
 
 /// Merges the boards of all nodes that respond.
-pub(super) async fn gather(task: &Task) -> Board {
+pub(super) async fn gather(task: &Task) -> MirrorProgress {
     let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
-    let mut all = Board::default();
+    let mut all = MirrorProgress::default();
     for board in join_all(nodes.into_iter().map(|node| calls::call(task, node, Call::Status)))
         .await
         .into_iter()
@@ -63,7 +63,7 @@ pub(super) async fn gather(task: &Task) -> Board {
 
 struct View<'a> {
     mirror: &'a Mirror,
-    board: &'a Board,
+    board: &'a MirrorProgress,
     now: TimestampMs,
 }
 
@@ -192,7 +192,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
         Intake::Closed => State::Promoted,
         Intake::Closing => State::Promoting,
         Intake::Open if mirror.is_paused => State::Paused,
-        Intake::Open if board.problems.contains_key(&Duty::Source) => State::Failing,
+        Intake::Open if board.problems.contains_key(&DirectorJob::Source) => State::Failing,
         Intake::Open => State::Mirroring,
     };
     let Settings { from, patterns, max_rate, without_access, without_schemas, .. } =
@@ -258,8 +258,11 @@ impl Overview {
             let view = View { mirror, board: &local(&task), now: task.now() };
             all.bytes.push(([name.clone()], view.board.bytes));
             for (duty, problems) in &view.board.problems {
-                let list =
-                    if *duty == Duty::Watch { &mut all.written } else { &mut all.incomplete };
+                let list = if *duty == DirectorJob::Watch {
+                    &mut all.written
+                } else {
+                    &mut all.incomplete
+                };
                 list.extend(problems.iter().map(|problem| format!("mirror {name} ({problem})")));
             }
             for (topic, link) in

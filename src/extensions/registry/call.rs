@@ -55,17 +55,17 @@ pub(super) enum ForwardResponse {
 
 impl ForwardResponse {
     pub(super) fn into_body(self) -> Result<String, Error> {
-        let Self::Body(body) = self else { return Err(out_of_kind()) };
+        let Self::Body(body) = self else { return Err(unexpected_response()) };
         Ok(body)
     }
 
     pub(super) fn into_found(self) -> Result<Found, Error> {
-        let Self::Found(found) = self else { return Err(out_of_kind()) };
+        let Self::Found(found) = self else { return Err(unexpected_response()) };
         Ok(found)
     }
 }
 
 /// The error for a response whose variant does not match the call.
-fn out_of_kind() -> Error {
+fn unexpected_response() -> Error {
     Error::new(code::FORWARDING, "The registry's leader answered another call.")
 }

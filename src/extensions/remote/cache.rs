@@ -95,7 +95,7 @@ impl<T> State<T> {
         Some(slot.value)
     }
 
-    fn make_room(&mut self, bytes: u64) -> bool {
+    fn evict_for(&mut self, bytes: u64) -> bool {
         let hold = Duration::from_millis(CACHE_HOLD_MS);
         while self.used > 0 && self.used + bytes > self.capacity {
             let may_go = |(rank, key): &(&Rank, &Key)| {
@@ -145,7 +145,7 @@ impl<T> Cache<T> {
     pub(super) fn maintain(&self, capacity: u64) {
         let mut state = self.state.lock();
         state.capacity = capacity;
-        state.make_room(0);
+        state.evict_for(0);
         state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_MS));
     }
 
@@ -220,7 +220,7 @@ impl<T> Cache<T> {
     pub(super) fn insert(&self, key: Key, value: T, bytes: u64) {
         let mut state = self.state.lock();
         let bytes = bytes.max(CACHED_BYTES_MIN);
-        if state.make_room(bytes) {
+        if state.evict_for(bytes) {
             state.put(key, Arc::new(value), bytes, Instant::now(), false);
         }
     }
@@ -262,7 +262,7 @@ impl<T> Load<T> {
 
     fn reserve(&mut self) -> bool {
         let mut state = self.cache.state.lock();
-        self.is_reserved = state.make_room(self.bytes);
+        self.is_reserved = state.evict_for(self.bytes);
         state.used += u64::from(self.is_reserved) * self.bytes;
         self.is_reserved
     }

@@ -18,11 +18,11 @@ pub(super) struct Mark {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Readers(HashMap<(TopicId, PartitionIndex), Trail>);
+pub(super) struct Readers(HashMap<(TopicId, PartitionIndex), PartitionReaders>);
 
 /// The readers of one partition.
 #[derive(Debug)]
-pub(super) struct Trail {
+pub(super) struct PartitionReaders {
     window: Instant,
     /// The bytes served in the previous window, and in this one.
     served: [u64; 2],
@@ -30,8 +30,9 @@ pub(super) struct Trail {
 }
 
 impl Readers {
-    pub(super) fn of(&mut self, topic: TopicId, index: PartitionIndex) -> &mut Trail {
-        let new = || Trail { window: Instant::now(), served: [0; 2], marks: VecDeque::new() };
+    pub(super) fn of(&mut self, topic: TopicId, index: PartitionIndex) -> &mut PartitionReaders {
+        let new =
+            || PartitionReaders { window: Instant::now(), served: [0; 2], marks: VecDeque::new() };
         let trail = self.0.entry((topic, index)).or_insert_with(new);
         let windows = trail.window.elapsed().as_millis() / u128::from(SPEED_WINDOW_MS);
         if windows > 0 {
@@ -46,7 +47,7 @@ impl Readers {
     }
 }
 
-impl Trail {
+impl PartitionReaders {
     pub(super) fn recent_bytes(&self) -> u64 {
         self.served.iter().sum()
     }

@@ -44,16 +44,16 @@ struct Job {
     point: u64,
     /// When the keeper last asked about it, once it is set aside.
     followed: Option<Instant>,
-    begun: Begun,
+    begun: UploadStarted,
     /// The job stops when the last receiver is dropped.
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
 /// A flag that is set when a job starts to upload. It distinguishes a slow job from a queued one.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Begun(Arc<AtomicBool>);
+pub(super) struct UploadStarted(Arc<AtomicBool>);
 
-impl Begun {
+impl UploadStarted {
     pub(super) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -65,7 +65,7 @@ impl Jobs {
         &self,
         point: u64,
         topic: TopicId,
-        begun: Begun,
+        begun: UploadStarted,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) {
         let (sender, outcome) = watch::channel(None);

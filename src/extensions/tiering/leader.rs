@@ -203,7 +203,7 @@ impl Leader {
             .lock()
             .take_if(|flush| matches!(*flush, Flush::Upto(end) if end <= uploaded));
         // A bucket that refuses to list or delete must not stop uploads.
-        let swept = match self.tend(&target, &local).await {
+        let swept = match self.evict_and_sweep(&target, &local).await {
             Ok(true) => return Ok(true),
             tended => tended.map(drop),
         };
@@ -387,7 +387,11 @@ impl Leader {
     }
 
     /// Evicts and sweeps, and repairs what either finds lost. Returns whether the tier changed.
-    async fn tend(&mut self, target: &Target<'_>, local: &LocalLog) -> Result<bool, Error> {
+    async fn evict_and_sweep(
+        &mut self,
+        target: &Target<'_>,
+        local: &LocalLog,
+    ) -> Result<bool, Error> {
         if self.schedule.wait_ms().is_some() {
             target.tiering.permit(target.home.cluster, Intent::Wait).await?;
         }

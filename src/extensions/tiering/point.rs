@@ -3,7 +3,7 @@
 //! change.
 
 use super::change::Target;
-use super::jobs::{Begun, Copied, Outcome};
+use super::jobs::{Copied, Outcome, UploadStarted};
 use super::point_state::{CheckedSnapshot, CurrentPoint, Led, Points};
 use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
@@ -141,7 +141,7 @@ impl Points {
                 let saver = Arc::new(PointSaver::new(Arc::clone(tiering)));
                 for (topic, orders) in topics.iter().zip(by_topic()) {
                     let held = orders.iter().map(|order| (*order, holds.remove(&order.led)));
-                    let begun = Begun::default();
+                    let begun = UploadStarted::default();
                     let work = Arc::clone(&saver).save_topic(held.collect(), begun.clone());
                     self.jobs.start(point, *topic, begun, work);
                 }
@@ -176,7 +176,7 @@ impl PointSaver {
     async fn save_topic(
         self: Arc<Self>,
         orders: Vec<(Order, Option<Hold>)>,
-        begun: Begun,
+        begun: UploadStarted,
     ) -> Outcome {
         let tiering = &*self.tiering;
         let mut copies = Vec::new();

@@ -20,7 +20,7 @@ const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
 const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 
 #[derive(Clone, Copy)]
-pub(super) struct Taken {
+pub(super) struct NewSnapshot {
     pub(super) snapshot: Snapshot,
     /// Whether compaction had removed some of the records that were to be added.
     pub(super) has_gaps: bool,
@@ -33,7 +33,7 @@ pub(super) async fn take(
     offsets: Range<Offset>,
     previous: Option<Snapshot>,
     checks: bool,
-) -> Result<Option<Taken>, Error> {
+) -> Result<Option<NewSnapshot>, Error> {
     let Target { tiering, partition, epoch, .. } = *target;
     let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_rest(offsets.start))?;
     if start >= offsets.end {
@@ -112,7 +112,7 @@ async fn extend(
     previous: Snapshot,
     end: Offset,
     checks: bool,
-) -> Result<Taken, Error> {
+) -> Result<NewSnapshot, Error> {
     let objects = target.objects();
     let pointer = &previous.pointer;
     if checks {
@@ -122,7 +122,7 @@ async fn extend(
         }
     }
     if pointer.end == end {
-        return Ok(Taken { snapshot: previous, has_gaps: false });
+        return Ok(NewSnapshot { snapshot: previous, has_gaps: false });
     }
     let manifest = target.page(&Entry::root(pointer)).await?;
     let mut taken = add(target, manifest, pointer.manifest.generation + 1, end).await?;
@@ -135,7 +135,7 @@ async fn add(
     manifest: Manifest,
     generation: u64,
     end: Offset,
-) -> Result<Taken, Error> {
+) -> Result<NewSnapshot, Error> {
     let begun = target.tiering.host.clock.now();
     let mut change = target.change(manifest);
     change.generation = generation;
@@ -152,5 +152,5 @@ async fn add(
         }
     }
     let has_gaps = change.has_gaps;
-    Ok(Taken { snapshot: Snapshot { pointer: change.store().await?, begun }, has_gaps })
+    Ok(NewSnapshot { snapshot: Snapshot { pointer: change.store().await?, begun }, has_gaps })
 }

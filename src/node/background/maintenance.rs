@@ -137,7 +137,7 @@ async fn flushed(bytes: u64, logs: &Shared) {
 }
 
 /// Keeps the replicas in sync, open and intact, until the shutdown.
-pub(crate) async fn keep_up(
+pub(crate) async fn maintain_replicas(
     reconciler: Arc<Reconciler>,
     metadata: purlin_metadata::Handle,
     shutdown: Shutdown,

@@ -24,7 +24,7 @@ pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Option<String> {
 }
 
 /// Why the directory is barred, if it is.
-pub(crate) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Option<String>> {
+pub(crate) fn read_start_ban(disk: &dyn Disk, root: &Path) -> io::Result<Option<String>> {
     let path = root.join(BARRED);
     let evidence = || {
         let text = read_text(disk, &path).filter(|text| !text.is_empty());
@@ -48,7 +48,7 @@ pub(crate) fn save(
             // Some file systems need space even for an empty file, but not to rename one.
             .or_else(|_| reserve::give_up(disk, root, &path))?;
     } else {
-        lift_bar(disk, root)?;
+        remove_start_ban(disk, root)?;
     }
     match record.stored().filter(|stored| read(disk, root).as_ref() != Some(*stored)) {
         Some(stored) => {
@@ -68,14 +68,14 @@ fn empty(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<()> {
 }
 
 /// Removes the bar, and returns whether there was one.
-pub(crate) fn lift_bar(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
+pub(crate) fn remove_start_ban(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
     remove(disk, root, BARRED)
 }
 
 /// Removes both files.
 pub(super) fn forget(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     remove(disk, root, ADDRESS)?;
-    lift_bar(disk, root).map(drop)
+    remove_start_ban(disk, root).map(drop)
 }
 
 fn remove(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<bool> {
@@ -124,7 +124,7 @@ mod tests {
             save(&disk, root, &AddressRecord::new(Some(stored.to_owned()), true), "why")
                 .expect("barred");
             disk.crash(0);
-            let is_barred = read_bar(&disk, root).expect("read").is_some();
+            let is_barred = read_start_ban(&disk, root).expect("read").is_some();
             let mut record = AddressRecord::new(read(&disk, root), is_barred);
             assert_eq!(record.start_at(&"staging:9192".to_owned()), Start::Refuse);
             assert_eq!(record.start_at(&home), at_home);

@@ -28,7 +28,7 @@ const STAGE: &str =
     "starting: waiting for a majority of the seeds to say that they have no cluster";
 
 /// How a waiting founder serves its rpc and admin ports.
-pub(crate) struct Lobby {
+pub(crate) struct FounderPorts {
     pub(crate) guard: Option<Guard>,
     pub(crate) ports: Ports,
     /// Called once the ports are bound.
@@ -43,7 +43,7 @@ pub(crate) struct Lobby {
 pub(crate) async fn await_majority(
     config: &NodeConfig,
     uncounted: usize,
-    lobby: Lobby,
+    lobby: FounderPorts,
 ) -> Result<(), Error> {
     let started = Instant::now();
     let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_found: true };
@@ -67,7 +67,7 @@ pub(crate) async fn await_majority(
         let mut reminded: Option<Instant> = None;
         while !tally.permits(&responses) {
             if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
-                remind(&config.seeds, &responses);
+                log_waiting(&config.seeds, &responses);
                 reminded = Some(Instant::now());
             }
             tokio::time::sleep(PAUSE).await;
@@ -84,7 +84,7 @@ pub(crate) async fn await_majority(
 /// A seed that has no cluster, or why it has not answered.
 type SeedResponse = Result<Newcomer, String>;
 
-fn remind(seeds: &[HostPort], responses: &[SeedResponse]) {
+fn log_waiting(seeds: &[HostPort], responses: &[SeedResponse]) {
     let describe = |(seed, response): (&HostPort, &SeedResponse)| match response {
         Ok(other) if other.would_found => format!("{seed} would create a cluster"),
         Ok(_) => format!("{seed} has no cluster"),

@@ -245,7 +245,11 @@ impl Broker {
     }
 
     /// Sends heartbeats to the controller, until the shutdown.
-    pub(crate) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
+    pub(crate) async fn send_heartbeats(
+        self: Arc<Self>,
+        interval: Duration,
+        mut shutdown: Shutdown,
+    ) {
         // A response that takes longer than some intervals is not worth waiting for.
         let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {

@@ -123,7 +123,7 @@ impl Readings {
     }
 
     /// Whether more than half of the other clocks disagree with this node's.
-    fn outvote(&self, own_origin_ms: i64) -> bool {
+    fn is_outvoted(&self, own_origin_ms: i64) -> bool {
         2 * self.agreeing_with(own_origin_ms) < self.by_node.len()
     }
 
@@ -137,7 +137,8 @@ impl Readings {
     /// Checks this node's clock for a jump, and returns whether that has newly made the readings
     /// unverified. A jump to the others' time is a correction, and does not.
     fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
-        let is_unverified = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
+        let is_unverified =
+            self.jump_ms(own_origin_ms).is_some() && self.is_outvoted(own_origin_ms);
         let before = self.unverified_since_ms;
         self.unverified_since_ms = is_unverified.then_some(before.unwrap_or(at_ms));
         is_unverified && before.is_none()
@@ -170,7 +171,7 @@ impl Readings {
 
     /// As [`Self::bounds`], if the other clocks are still as they were read.
     fn vote(&self, own_origin_ms: i64) -> [i64; 2] {
-        let Some([low, high]) = self.extremes().filter(|_| self.outvote(own_origin_ms)) else {
+        let Some([low, high]) = self.extremes().filter(|_| self.is_outvoted(own_origin_ms)) else {
             return [own_origin_ms; 2];
         };
         match self.agreed_origin() {
@@ -182,7 +183,7 @@ impl Readings {
 
     fn status(&self, own_origin_ms: i64, at_ms: i64) -> ClockStatus {
         if let Some(median) = self.median().filter(|_| self.unverified_since_ms.is_none()) {
-            return match self.outvote(own_origin_ms) {
+            return match self.is_outvoted(own_origin_ms) {
                 true => ClockStatus::Wrong { ahead_ms: own_origin_ms.saturating_sub(median) },
                 false => ClockStatus::Trusted,
             };

@@ -80,7 +80,7 @@ impl Ownership {
         if dir.joining().is_some() {
             return Ok(this);
         }
-        let bar = address::read_bar(&*this.disk, &this.root)
+        let bar = address::read_start_ban(&*this.disk, &this.root)
             .map_err(|error| Error::DirNotUsable { dir: this.root.clone(), error })?;
         let mut stored = address::read(&*this.disk, &this.root);
         let mut members = BTreeMap::new();
@@ -144,7 +144,7 @@ impl Ownership {
         }
         // Without a stored address, the bar holds wherever the directory starts.
         self.record = AddressRecord::new(Some(String::new()), false);
-        Err(self.bar(&format!("node {} also ran at {}", own.node_id, self.address)))
+        Err(self.ban_start(&format!("node {} also ran at {}", own.node_id, self.address)))
     }
 
     async fn begin(&mut self, mut search: Search) -> Result<(), Error> {
@@ -155,7 +155,7 @@ impl Ownership {
         );
         self.save("");
         if let Some(evidence) = search.before_voting().await {
-            return Err(self.bar(&evidence));
+            return Err(self.ban_start(&evidence));
         }
         self.search = Some(search);
         Ok(())
@@ -176,11 +176,11 @@ impl Ownership {
         let result = tokio::select! {
             biased;
             () = reported => Ok(()),
-            evidence = search.until_found() => return Err(self.bar(&evidence)),
+            evidence = search.until_found() => return Err(self.ban_start(&evidence)),
             result = registering => result,
         };
         let report = reports.borrow().clone();
-        report.map_or(result, |evidence| Err(self.bar(&evidence)))
+        report.map_or(result, |evidence| Err(self.ban_start(&evidence)))
     }
 
     /// Makes this process's address the stored one.
@@ -189,7 +189,7 @@ impl Ownership {
         self.save("");
     }
 
-    fn bar(&mut self, evidence: &str) -> Error {
+    fn ban_start(&mut self, evidence: &str) -> Error {
         self.record.bar();
         self.save(evidence);
         self.refusal(evidence)

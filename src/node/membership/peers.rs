@@ -18,14 +18,14 @@ use tokio::sync::{broadcast, watch};
 pub(crate) struct PoolPeers {
     pool: Pool,
     /// The last failure of a call to each node, until a call succeeds.
-    trouble: Arc<Mutex<BTreeMap<NodeId, Trouble>>>,
+    trouble: Arc<Mutex<BTreeMap<NodeId, CallFailure>>>,
     /// The first report of two live processes with one node id.
     duplicate: watch::Sender<Option<String>>,
 }
 
 /// Why calls to a node fail.
 #[derive(Debug, Clone)]
-struct Trouble {
+struct CallFailure {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
     refused: Option<Gone>,
@@ -112,7 +112,7 @@ impl PoolPeers {
                         purlin_rpc::Error::Removed { .. } => refused.clone(),
                         _ => None,
                     };
-                    trouble.insert(node, Trouble { text, refused, superseded });
+                    trouble.insert(node, CallFailure { text, refused, superseded });
                 }
             }
             result

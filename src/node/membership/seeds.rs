@@ -53,7 +53,7 @@ impl SeedCheck {
 
     /// Refuses a node that was told to join, and would serve a cluster of its own instead. Call it
     /// after the registration, when the metadata is current.
-    pub(crate) async fn refuse_if_apart(&self, broker: &Broker) -> Result<(), Error> {
+    pub(crate) async fn refuse_separate_cluster(&self, broker: &Broker) -> Result<(), Error> {
         let Some(seeds) = self.to_join.get().filter(|_| was_always_alone(broker)) else {
             return Ok(());
         };

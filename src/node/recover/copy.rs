@@ -24,7 +24,8 @@ impl Stopped {
     /// Removes the `barred` file, so that the next start checks for duplicates again. Returns
     /// whether it existed.
     pub fn confirm_move(&self) -> Result<bool, Refused> {
-        address::lift_bar(&*self.disk, &self.root).map_err(|error| unwritable(&self.root, &error))
+        address::remove_start_ban(&*self.disk, &self.root)
+            .map_err(|error| unwritable(&self.root, &error))
     }
 
     /// Plans a cluster of this copy and the copies of the nodes in `keep`.

@@ -107,7 +107,7 @@ impl Request {
 }
 
 /// The outcome of a proposal.
-pub(crate) enum Fate<T> {
+pub(crate) enum ProposalOutcome<T> {
     /// One outcome for each item.
     Responded(T),
     /// The command was certainly not applied.
@@ -185,7 +185,7 @@ impl ControllerRequests {
     pub(crate) fn completed(
         &self,
         request: Request,
-        fate: Fate<Response>,
+        fate: ProposalOutcome<Response>,
         table: &Table,
         before: &Image,
     ) -> bool {
@@ -201,7 +201,7 @@ impl ControllerRequests {
     }
 
     /// Puts proposals back, unless their partition has a newer one by now.
-    fn put_back(&self, proposals: Vec<(PartitionId, IsrProposal)>) {
+    fn requeue(&self, proposals: Vec<(PartitionId, IsrProposal)>) {
         let mut waiting = self.waiting.lock();
         for (partition_id, proposal) in proposals {
             waiting.isr.entry(partition_id).or_insert(proposal);
@@ -255,7 +255,7 @@ fn first_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> {
 }
 
 /// Proposes what waits, batch by batch, and reports leaderless logs, until the shutdown.
-pub(crate) async fn carry(
+pub(crate) async fn send_proposals(
     controller_requests: Arc<ControllerRequests>,
     broker: Arc<Broker>,
     table: Arc<Table>,
@@ -303,7 +303,7 @@ async fn propose_batches(
 fn isrs_completed(
     controller_requests: &ControllerRequests,
     proposals: Vec<(PartitionId, IsrProposal)>,
-    fate: Fate<Response>,
+    fate: ProposalOutcome<Response>,
     table: &Table,
     before: &Image,
 ) -> bool {
@@ -313,7 +313,7 @@ fn isrs_completed(
         }
     };
     match fate {
-        Fate::Responded(Response::AlterPartitions(results)) => {
+        ProposalOutcome::Responded(Response::AlterPartitions(results)) => {
             for ((partition_id, proposal), result) in proposals.iter().zip(results) {
                 match result {
                     // The partition learns its new ISR from the metadata.
@@ -330,11 +330,11 @@ fn isrs_completed(
             }
             true
         }
-        Fate::Responded(other) => {
+        ProposalOutcome::Responded(other) => {
             unreachable!("invariant: AlterPartitions is answered in kind, not {other:?}")
         }
-        Fate::NotDone | Fate::Unknown => {
-            controller_requests.put_back(proposals);
+        ProposalOutcome::NotDone | ProposalOutcome::Unknown => {
+            controller_requests.requeue(proposals);
             false
         }
     }
@@ -377,13 +377,13 @@ fn change(
 }
 
 /// The failures that have to be reported again. Reporting one twice is harmless.
-fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<PartitionId> {
+fn to_report_again(failed: &[PartitionId], fate: ProposalOutcome<Response>) -> Vec<PartitionId> {
     let results = match fate {
-        Fate::Responded(Response::ReplicasFailed(results)) => results,
-        Fate::Responded(other) => {
+        ProposalOutcome::Responded(Response::ReplicasFailed(results)) => results,
+        ProposalOutcome::Responded(other) => {
             unreachable!("invariant: ReplicasFailed is answered in kind, not {other:?}")
         }
-        Fate::NotDone | Fate::Unknown => return failed.to_vec(),
+        ProposalOutcome::NotDone | ProposalOutcome::Unknown => return failed.to_vec(),
     };
     let mut again = Vec::new();
     for (partition_id, result) in failed.iter().zip(results) {
@@ -407,21 +407,21 @@ fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<Partitio
     again
 }
 
-async fn propose(metadata: &Handle, command: Command) -> Fate<Response> {
+async fn propose(metadata: &Handle, command: Command) -> ProposalOutcome<Response> {
     match tokio::time::timeout(RESPONSE_TIMEOUT, metadata.propose(command)).await {
-        Ok(Ok(response)) => Fate::Responded(response),
+        Ok(Ok(response)) => ProposalOutcome::Responded(response),
         Ok(Err(
             error @ (purlin_metadata::Error::NotController { .. }
             | purlin_metadata::Error::Overloaded),
         )) => {
             purlin_base::debug!(%error, "the controller was not reached");
-            Fate::NotDone
+            ProposalOutcome::NotDone
         }
         Ok(Err(error)) => {
             purlin_base::debug!(%error, "whether the ISRs changed is not known");
-            Fate::Unknown
+            ProposalOutcome::Unknown
         }
-        Err(_) => Fate::Unknown,
+        Err(_) => ProposalOutcome::Unknown,
     }
 }
 
@@ -448,8 +448,8 @@ mod tests {
         assert!(is_all_reported(&controller_requests));
         controller_requests.lost(PARTITION_ID);
         let stale = Err(Refusal::new(RefusalKind::StaleBrokerEpoch, "registered anew"));
-        let stale = Fate::Responded(Response::ReplicasFailed(vec![stale]));
-        for fate in [Fate::NotDone, Fate::Unknown, stale] {
+        let stale = ProposalOutcome::Responded(Response::ReplicasFailed(vec![stale]));
+        for fate in [ProposalOutcome::NotDone, ProposalOutcome::Unknown, stale] {
             assert!(!is_all_reported(&controller_requests));
             let batch = controller_requests.take();
             assert_eq!(batch.lost, [PARTITION_ID], "it is told again");
@@ -458,7 +458,7 @@ mod tests {
         }
         assert!(!is_all_reported(&controller_requests));
         let batch = controller_requests.take();
-        let fate = Fate::Responded(Response::ReplicasFailed(vec![Ok(())]));
+        let fate = ProposalOutcome::Responded(Response::ReplicasFailed(vec![Ok(())]));
         controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, fate));
         assert!(is_all_reported(&controller_requests) && controller_requests.is_empty());
     }

@@ -68,7 +68,7 @@ impl Evidence {
     }
 
     /// Whether a clean stop vouches for a replica.
-    pub(crate) fn can_vouch_for(&self, partition_id: PartitionId) -> bool {
+    pub(crate) fn covers_replica(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).can_vouch()
     }
 

@@ -3,7 +3,7 @@
 //! Invariant: a password that is given at a start never changes an existing user, unless that start
 //! resets it.
 
-use super::login::{self, Borrower};
+use super::login::{self, PasswordFetcher};
 use super::{Security, unusable};
 use crate::Error;
 use base64::Engine as _;
@@ -124,7 +124,7 @@ impl AdminFile {
     /// that works, this asks the other nodes for theirs.
     pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
-        let mut borrower = Borrower::new(peers);
+        let mut borrower = PasswordFetcher::new(peers);
         let mut had_login = None;
         while self.given.is_some() {
             let image = metadata.image();

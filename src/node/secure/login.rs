@@ -27,13 +27,13 @@ impl Message for Call {
 }
 
 /// Asks the other nodes in turn for the administrator's password.
-pub(super) struct Borrower {
+pub(super) struct PasswordFetcher {
     peers: Peers,
     request_count: usize,
     calls: usize,
 }
 
-impl Borrower {
+impl PasswordFetcher {
     pub(super) fn new(peers: Peers) -> Self {
         Self { peers, request_count: 0, calls: 0 }
     }

@@ -10,7 +10,7 @@ const SKEW_MS_MAX: i64 = 30_000;
 
 /// Scans batches in order, for the first one that was written after `at`.
 #[derive(Debug)]
-pub(super) struct Dating {
+pub(super) struct TimestampScan {
     at: TimestampMs,
     plausible: RangeInclusive<i64>,
     next: Offset,
@@ -26,7 +26,7 @@ pub(super) enum Stop {
     Undated(Offset),
 }
 
-impl Dating {
+impl TimestampScan {
     /// Starts a scan of the batches from `start` on, which were all written within `written`.
     pub(super) fn new(at: TimestampMs, start: Offset, written: Range<TimestampMs>) -> Self {
         let plausible = written.start.0 - SKEW_MS_MAX..=written.end.0 + SKEW_MS_MAX;

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 /// A range of offsets that is being assembled. Each offset comes from the first head or snapshot
 /// that is added and has it.
-pub(super) struct Patchwork<'a> {
+pub(super) struct RangeAssembler<'a> {
     source: Source<'a>,
     meter: &'a Meter<'a>,
     offsets: Range<Offset>,
@@ -25,7 +25,7 @@ fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
-impl<'a> Patchwork<'a> {
+impl<'a> RangeAssembler<'a> {
     pub(super) fn new(source: Source<'a>, meter: &'a Meter<'a>, offsets: Range<Offset>) -> Self {
         Self { source, meter, gaps: vec![offsets.clone()], offsets, pieces: Vec::new() }
     }

@@ -8,11 +8,11 @@
 
 use super::absence;
 use super::contents::{Contents, Key};
-use super::dating::{Dating, Stop};
+use super::dating::{Stop, TimestampScan};
 use super::extent::{Extent, Source};
 use super::live::Live;
 use super::past::{Past, Stage, unless_lost};
-use super::patchwork::Patchwork;
+use super::patchwork::RangeAssembler;
 use crate::missing::Missing;
 use crate::plan::has_flag;
 use crate::{Later, Meter, TopicFilter};
@@ -157,14 +157,14 @@ impl<'a> Timeline<'a> {
     }
 
     /// The topic's description at the requested time, if it had snapshots.
-    fn facts_then(&self) -> Option<&TopicFacts> {
+    fn facts_at_time(&self) -> Option<&TopicFacts> {
         self.before.or(self.later.first())?.topic.facts.as_ref()
     }
 
     /// Whether the topic was not compacted at the requested time, so that later compaction has lost
     /// records.
     fn was_log(&self) -> bool {
-        self.facts_then().is_some_and(|facts| !is_compacted(facts))
+        self.facts_at_time().is_some_and(|facts| !is_compacted(facts))
     }
 
     /// Whether the partition is restored as a compacted topic, which ends at the requested time.
@@ -173,7 +173,7 @@ impl<'a> Timeline<'a> {
     async fn is_table(&self) -> Result<bool, purlin_remote::Error> {
         let mut facts =
             self.undo.past.stages(self.source.key.0).iter().flat_map(|stage| &stage.topic.facts);
-        Ok(self.facts_then().is_some()
+        Ok(self.facts_at_time().is_some()
             && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
     }
 
@@ -186,12 +186,12 @@ impl<'a> Timeline<'a> {
         }
         let from = self.saved(self.before).cut.end;
         let end = self.saved(self.later.last()).cut.end.max(from);
-        let mut patchwork = Patchwork::new(self.source, self.undo.meter, from..end);
+        let mut patchwork = RangeAssembler::new(self.source, self.undo.meter, from..end);
         let all = Vec::from_iter(self.later.iter().map(|stage| self.saved(Some(stage))));
         for saved in last_of_each_snapshot(&all) {
             patchwork.add_snapshot(saved, from).await?;
         }
-        let mut dating = Dating::endless(from);
+        let mut dating = TimestampScan::endless(from);
         find_stop(&patchwork, from, &mut dating).await?;
         Ok(dating.compacted())
     }
@@ -209,7 +209,7 @@ impl<'a> Timeline<'a> {
 
     /// Gives the warnings for a compacted partition that ends at `end`. `points` are the flags for
     /// the nearest restore points.
-    fn warn_of_table(&mut self, end: Offset, dating: &Dating, points: &str) {
+    fn warn_of_table(&mut self, end: Offset, dating: &TimestampScan, points: &str) {
         let name = &self.facts.name;
         if dating.trusts_producers() {
             self.warnings.push(format!(
@@ -236,7 +236,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    fn finish(&mut self, patchwork: Patchwork<'_>, needed: Range<Offset>) -> Extent {
+    fn finish(&mut self, patchwork: RangeAssembler<'_>, needed: Range<Offset>) -> Extent {
         for gap in patchwork.gaps_in(&needed) {
             self.lacks(gap.start, Some(gap.end), GONE);
         }
@@ -286,7 +286,7 @@ impl<'a> Timeline<'a> {
             base.cut.start..self.saved(window.last()).cut.end.max(base.cut.end);
 
         // A later snapshot must not stand in for a lost one: compaction may have changed it.
-        let mut patchwork = Patchwork::new(self.source, meter, start..end);
+        let mut patchwork = RangeAssembler::new(self.source, meter, start..end);
         let mut from = start;
         for saved in &all {
             patchwork.add_snapshot(saved, from).await?;
@@ -294,7 +294,7 @@ impl<'a> Timeline<'a> {
         }
         let earliest = self.before.map_or(self.facts.created, |stage| stage.moment.taken_ms);
         let latest = window.last().map_or(earliest, |stage| stage.moment.cut_ms);
-        let mut dating = Dating::new(self.undo.at, base.cut.end, earliest..latest);
+        let mut dating = TimestampScan::new(self.undo.at, base.cut.end, earliest..latest);
         let stop = find_stop(&patchwork, base.cut.end, &mut dating).await?;
 
         let nearest = self.before.into_iter().chain(window.last());
@@ -315,7 +315,7 @@ impl<'a> Timeline<'a> {
             self.lacks(gap.start, Some(gap.end), &cause(COMPACTED));
         } else if dating.compacted().is_some() {
             // The last snapshot has the values of that time, and an expired tombstone is in none.
-            patchwork = Patchwork::new(self.source, meter, start..end);
+            patchwork = RangeAssembler::new(self.source, meter, start..end);
             let mut upto = end;
             for saved in all.iter().rev() {
                 let mut below = *saved;
@@ -373,7 +373,7 @@ impl<'a> Timeline<'a> {
             .chain(live.as_ref().map(|offsets| offsets.start))
             .fold(needed_from, Offset::max);
 
-        let mut patchwork = Patchwork::new(self.source, self.undo.meter, start..end);
+        let mut patchwork = RangeAssembler::new(self.source, self.undo.meter, start..end);
         // The newest head has what was uploaded again, and the oldest snapshot is the least compacted.
         for head in heads.iter().rev() {
             patchwork.add_head(head).await?;
@@ -414,9 +414,9 @@ impl<'a> Timeline<'a> {
 
 /// Reads the batches from `from` on, up to the first that is left out.
 async fn find_stop(
-    patchwork: &Patchwork<'_>,
+    patchwork: &RangeAssembler<'_>,
     from: Offset,
-    dating: &mut Dating,
+    dating: &mut TimestampScan,
 ) -> Result<Option<Stop>, purlin_remote::Error> {
     for piece in patchwork.pieces() {
         for block in piece.entries.iter().filter(|block| block.end > from) {

@@ -105,7 +105,7 @@ impl Item {
     }
 
     /// Marks the gap as one that cannot be waived, because a promotion cannot work with it.
-    pub(crate) fn firm(self) -> Self {
+    pub(crate) fn unwaivable(self) -> Self {
         Self { is_waivable: false, ..self }
     }
 
@@ -139,7 +139,7 @@ impl Item {
             _ if lags => (ItemState::Behind, lag),
             _ => (ItemState::Equal, String::new()),
         };
-        Self::of_topic(state, "topic", &topic.topic, cause).firm()
+        Self::of_topic(state, "topic", &topic.topic, cause).unwaivable()
     }
 }
 
@@ -304,7 +304,7 @@ mod tests {
         let items = [
             Item::left_out("group:[a", "").within(["a1", "b"]),
             Item::left_out("groups", ""),
-            Item::of_topic(ItemState::Behind, "topic", "c", "").firm(),
+            Item::of_topic(ItemState::Behind, "topic", "c", "").unwaivable(),
             Item::noted("user:admin", ""),
             Item::equal("user:bob"),
         ];

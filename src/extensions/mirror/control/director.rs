@@ -5,10 +5,10 @@ use crate::api::items::Item;
 use crate::error::{Result, fail};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::node::Task;
-use crate::node::board::Duty;
+use crate::node::board::DirectorJob;
 use crate::readiness::{or_gap, publish};
 use crate::source::Source;
-use crate::source::writers::Sightings;
+use crate::source::writers::EndOffsetHistory;
 use crate::status;
 use crate::sync::{access, broker_settings, groups, late_writes, quotas, schemas, topics};
 use purlin_backup::inventory::{INVENTORY, Kind};
@@ -27,7 +27,7 @@ pub(crate) struct Director {
     pub(crate) turn: tokio::sync::Mutex<()>,
     /// This lock is held while schemas are copied.
     pub(crate) registry: tokio::sync::Mutex<()>,
-    pub(crate) sightings: RefCell<Sightings>,
+    pub(crate) sightings: RefCell<EndOffsetHistory>,
 }
 
 pub(crate) async fn run(task: Task) {
@@ -44,7 +44,7 @@ pub(crate) async fn run(task: Task) {
         director.schema_rounds(),
         director.promotions(),
         director.endings(),
-        crate::fence::pursue(&director.task)
+        crate::fence::maintain_fences(&director.task)
     );
 }
 
@@ -69,8 +69,8 @@ pub(crate) async fn sync_now(task: &Task) -> Result<Vec<String>> {
         sleep(POLL).await;
     }
     let mut problems = status::local(task).problems;
-    problems.retain(|duty, _| !matches!(duty, Duty::CutOver | Duty::Watch));
-    match problems.get(&Duty::Source) {
+    problems.retain(|duty, _| !matches!(duty, DirectorJob::CutOver | DirectorJob::Watch));
+    match problems.get(&DirectorJob::Source) {
         Some(causes) => fail(causes.concat()),
         None => Ok(problems.into_values().flatten().collect()),
     }
@@ -96,7 +96,7 @@ fn next_round(began: Instant) -> Instant {
 }
 
 impl Director {
-    fn note(&self, duty: Duty, outcome: Result<Vec<String>>) {
+    fn note(&self, duty: DirectorJob, outcome: Result<Vec<String>>) {
         let mut problems = outcome.unwrap_or_else(|error| vec![error.0]);
         problems.truncate(ROWS_MAX);
         self.task.board(|board| {
@@ -144,7 +144,7 @@ impl Director {
                 .await;
                 // After a cut-over, the source is expected to go away.
                 if is_open {
-                    self.note(Duty::Source, outcome);
+                    self.note(DirectorJob::Source, outcome);
                 }
             }
             task.board(|board| board.served = asked);
@@ -158,11 +158,11 @@ impl Director {
         let task = &self.task;
         source.cluster.forget_topics();
         if let Ok(written) = late_writes::watch(task, source).await {
-            self.note(Duty::Watch, Ok(written));
+            self.note(DirectorJob::Watch, Ok(written));
         }
         if !is_open {
-            let late = Box::pin(topics::latecomers(task, source)).await?;
-            task.board(|board| board.sections.insert(Duty::Watch, late.into()));
+            let late = Box::pin(topics::new_source_topics(task, source)).await?;
+            task.board(|board| board.sections.insert(DirectorJob::Watch, late.into()));
             // After a cut-over, only the groups' positions are still copied from the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
@@ -171,13 +171,17 @@ impl Director {
         for kind in INVENTORY {
             let (duty, plural, outcome) = match kind {
                 Kind::Rights => (
-                    Duty::Access,
+                    DirectorJob::Access,
                     "acls",
                     access::copy(task, source, &source_topics.selected, None).await,
                 ),
-                Kind::Settings => (Duty::Configs, "settings", Ok(std::mem::take(&mut compared))),
-                Kind::Topics => (Duty::Topics, "topics", source_topics.apply(task).await),
-                Kind::Groups => (Duty::Groups, "groups", groups::copy(task, source, &[]).await),
+                Kind::Settings => {
+                    (DirectorJob::Configs, "settings", Ok(std::mem::take(&mut compared)))
+                }
+                Kind::Topics => (DirectorJob::Topics, "topics", source_topics.apply(task).await),
+                Kind::Groups => {
+                    (DirectorJob::Groups, "groups", groups::copy(task, source, &[]).await)
+                }
                 // Queues and groups' configs go with the groups, quotas with the settings, and
                 // memberships with the rights. Schemas have their own rounds.
                 Kind::Memberships | Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
@@ -198,7 +202,7 @@ impl Director {
                 && self.schema_round(&mut connected).await.is_err()
             {
                 // The other rounds report a lost source.
-                task.board(|board| board.sections.remove(&Duty::Schemas));
+                task.board(|board| board.sections.remove(&DirectorJob::Schemas));
             }
             task.board(|board| board.schemas_served = asked);
             let next = next_round(began);
@@ -210,7 +214,7 @@ impl Director {
 
     async fn schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
         if self.is(|mirror| mirror.settings.without_schemas) {
-            return publish(&self.task, Duty::Schemas, Vec::new()).await;
+            return publish(&self.task, DirectorJob::Schemas, Vec::new()).await;
         }
         let source = match connected.take() {
             Some(source) => source,
@@ -224,7 +228,7 @@ impl Director {
     pub(crate) async fn copy_schemas(&self, source: &Source) -> Result<Vec<Item>> {
         let _turn = self.registry.lock().await;
         let (items, _) = schemas::copy(&self.task, source, false).await?;
-        publish(&self.task, Duty::Schemas, items.clone()).await.map(|()| items)
+        publish(&self.task, DirectorJob::Schemas, items.clone()).await.map(|()| items)
     }
 
     /// Records when the source's topics are written, from the end offsets that the copiers report.
@@ -278,7 +282,7 @@ impl Director {
                 POLL
             };
             if outcome.is_ok() || finished.elapsed() > RETRY_TIMEOUT {
-                self.note(Duty::CutOver, outcome.map(|()| Vec::new()));
+                self.note(DirectorJob::CutOver, outcome.map(|()| Vec::new()));
             }
             self.task.node.changed(&image, pause).await;
         }

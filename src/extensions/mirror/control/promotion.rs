@@ -7,7 +7,7 @@ use crate::api::Command;
 use crate::api::items::{Item, ItemState, Names, Scope, abridged};
 use crate::error::{Result, fail};
 use crate::limits::STILLNESS;
-use crate::node::board::Duty;
+use crate::node::board::DirectorJob;
 use crate::node::{Task, calls};
 use crate::source::{Source, Topics, same_topic, writers};
 use crate::sync::topics::SourceTopics;
@@ -72,7 +72,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     promotion.ends = source.offsets(&theirs, Bound::HighWatermark).await?;
     futures::try_join!(
         Box::pin(promotion.catch_up()),
-        Box::pin(promotion.rehearse(director, &theirs, known))
+        Box::pin(promotion.check_before_fencing(director, &theirs, known))
     )?;
 
     let _turn = director.turn.lock().await;
@@ -120,7 +120,7 @@ impl Promotion<'_> {
 
     /// Finds the gaps before the source is fenced, and waits until its topics have been silent for
     /// longer than their producers usually pause.
-    async fn rehearse(
+    async fn check_before_fencing(
         &self,
         director: &Director,
         theirs: &Topics,
@@ -145,14 +145,14 @@ impl Promotion<'_> {
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
-        let known = task.board(|board| board.sections.get(&Duty::Schemas).cloned());
+        let known = task.board(|board| board.sections.get(&DirectorJob::Schemas).cloned());
         if known.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
         let probed = probed.map_err(|error| items.push(Item::left_out("producers", error.0)));
-        let seen = watched
-            .keys()
-            .filter_map(|topic| Some((topic.clone(), director.sightings.borrow().rhythm(topic)?)));
+        let seen = watched.keys().filter_map(|topic| {
+            Some((topic.clone(), director.sightings.borrow().write_activity(topic)?))
+        });
         let mut rhythms = Vec::from_iter(probed.into_iter().flatten().chain(seen));
         // A Purlin source is fenced, so a producer that was missed gets an error there.
         if !is_purlin? {

@@ -19,7 +19,7 @@ pub(crate) struct Progress {
 
 /// A part of the director's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Duty {
+pub(crate) enum DirectorJob {
     Source,
     Topics,
     Configs,
@@ -32,13 +32,13 @@ pub(crate) enum Duty {
 
 /// The director's items, by the duty that produced them. Once the whole mirror is cut over, only
 /// the section `Duty::Watch` is kept current.
-pub(crate) type Sections = BTreeMap<Duty, Arc<[Item]>>;
+pub(crate) type Sections = BTreeMap<DirectorJob, Arc<[Item]>>;
 
 /// What a mirror's threads on one node have last reported.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Board {
+pub(crate) struct MirrorProgress {
     pub(crate) partitions: BTreeMap<PartitionId, Progress>,
-    pub(crate) problems: BTreeMap<Duty, Vec<String>>,
+    pub(crate) problems: BTreeMap<DirectorJob, Vec<String>>,
     pub(crate) bytes: u64,
     /// `asked` counts the requests for a round of the director, and `served` those that a round has
     /// completed.
@@ -54,7 +54,7 @@ pub(crate) struct Board {
     pub(crate) groups: Option<Arc<BTreeMap<String, u64>>>,
 }
 
-impl Board {
+impl MirrorProgress {
     /// The step that stores how far each partition has come.
     pub(crate) fn checkpoint(self) -> Step {
         let rows = self

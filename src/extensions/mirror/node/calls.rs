@@ -1,7 +1,7 @@
 //! The calls that nodes make to each other about a mirror.
 
 use super::Task;
-use super::board::Board;
+use super::board::MirrorProgress;
 use super::logs::End;
 use crate::api::{Readiness, Scope, Verification};
 use crate::error::{Result, fail};
@@ -31,7 +31,7 @@ pub(crate) struct Copy {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    Status(Reply<Board>),
+    Status(Reply<MirrorProgress>),
     Sync(Reply<Vec<String>>),
     Ends {
         led: Vec<(PartitionId, LeaderEpoch)>,

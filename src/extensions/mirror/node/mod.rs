@@ -7,7 +7,7 @@ pub(crate) mod logs;
 pub(crate) mod paces;
 
 use super::error::{Error, Result};
-use super::node::board::Board;
+use super::node::board::MirrorProgress;
 use super::node::jobs::Jobs;
 use super::node::paces::Paces;
 use crate::limits::JOBS_MAX;
@@ -37,7 +37,7 @@ pub(super) type ServeCall =
 pub struct Node {
     pub(super) host: Arc<Handles>,
     pub(super) registry: Arc<purlin_registry::Registry>,
-    boards: Mutex<BTreeMap<String, Board>>,
+    boards: Mutex<BTreeMap<String, MirrorProgress>>,
     pub(super) verifications: Jobs,
     pub(super) jobs: Semaphore,
     pub(super) paces: Paces,
@@ -73,7 +73,7 @@ impl Node {
         self.host.metadata.image()
     }
 
-    pub(super) fn boards(&self) -> MutexGuard<'_, BTreeMap<String, Board>> {
+    pub(super) fn boards(&self) -> MutexGuard<'_, BTreeMap<String, MirrorProgress>> {
         self.boards.lock()
     }
 
@@ -133,7 +133,7 @@ impl Task {
         })
     }
 
-    pub(super) fn board<T>(&self, edit: impl FnOnce(&mut Board) -> T) -> T {
+    pub(super) fn board<T>(&self, edit: impl FnOnce(&mut MirrorProgress) -> T) -> T {
         edit(self.node.boards().entry(self.name.clone()).or_default())
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn diverged(
 
 /// The stored gaps of the groups that a round could not compare. They are kept, because nothing
 /// else records that a group was used in a rehearsal.
-pub(crate) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
+pub(crate) fn uncompared_gaps(stored: &Notes, items: &[Item]) -> Notes {
     let pending =
         items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);
     let pending = BTreeSet::of(pending.map(|finding| finding.name.as_str()));
@@ -70,10 +70,10 @@ mod tests {
     #[test]
     fn a_gap_outlasts_a_round_that_cannot_compare_its_group() {
         let stored = Notes::from([(name("g"), String::new())]);
-        let keeps = |item: Item| unjudged(&stored, &[item]) == stored;
+        let keeps = |item: Item| uncompared_gaps(&stored, &[item]) == stored;
         assert!(keeps(Item::new(ItemState::Behind, "group:g", "")));
         assert!(keeps(Item::new(ItemState::Behind, "groups", "")));
-        assert!(keeps(Item::left_out("groups", "").firm()));
+        assert!(keeps(Item::left_out("groups", "").unwaivable()));
         assert!(!keeps(Item::left_out("groups", "")));
         assert!(!keeps(Item::new(ItemState::Behind, "group:other", "")));
         assert!(!keeps(Item::equal("group:g")));

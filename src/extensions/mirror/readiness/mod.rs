@@ -7,7 +7,7 @@ use super::api::items::{Item, ItemState, Readiness, Scope, check_waiver};
 use super::api::{State, TopicRow};
 use super::error::{Error, Result, fail};
 use super::node::Task;
-use super::node::board::{Board, Duty};
+use super::node::board::{DirectorJob, MirrorProgress};
 use super::node::calls::{self, Call};
 use super::source::Source;
 use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
@@ -15,12 +15,12 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
 
 /// The parts of the list, which the director replaces one at a time, and the kinds in each.
-const SECTIONS: [(Duty, &[&str]); 5] = [
-    (Duty::Topics, &["topic"]),
-    (Duty::Configs, &["setting", "quota"]),
-    (Duty::Groups, &["group"]),
-    (Duty::Access, &["user", "membership", "acl"]),
-    (Duty::Schemas, &["subject"]),
+const SECTIONS: [(DirectorJob, &[&str]); 5] = [
+    (DirectorJob::Topics, &["topic"]),
+    (DirectorJob::Configs, &["setting", "quota"]),
+    (DirectorJob::Groups, &["group"]),
+    (DirectorJob::Access, &["user", "membership", "acl"]),
+    (DirectorJob::Schemas, &["subject"]),
 ];
 
 /// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the
@@ -32,7 +32,7 @@ pub(super) async fn or_gap(
 ) -> Result<Vec<Item>> {
     let Err(Error(cause)) = outcome else { return outcome };
     source.confirm().await?;
-    Ok(vec![Item::left_out(plural, cause).firm()])
+    Ok(vec![Item::left_out(plural, cause).unwaivable()])
 }
 
 pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
@@ -96,7 +96,7 @@ pub(super) fn require(
     list.refusal(&task.name, mildest).map_or(Ok(()), fail)
 }
 
-fn stored_gaps(task: &Task, duty: Duty) -> Notes {
+fn stored_gaps(task: &Task, duty: DirectorJob) -> Notes {
     let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == duty).flat_map(|(_, kinds)| *kinds);
     let mut gaps = notes(task, Sheet::Gaps);
     gaps.retain(|name, _| kinds.clone().any(|kind| name.starts_with(kind)));
@@ -104,10 +104,10 @@ fn stored_gaps(task: &Task, duty: Duty) -> Notes {
 }
 
 /// Replaces a section of the director's list.
-pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result<()> {
+pub(super) async fn publish(task: &Task, duty: DirectorJob, items: Vec<Item>) -> Result<()> {
     let old = stored_gaps(task, duty);
     let list = Readiness::of(&items, &scope(task, Vec::new())).without_values();
-    let mut new = group_items::unjudged(&old, &items);
+    let mut new = group_items::uncompared_gaps(&old, &items);
     let before = task.board(|board| board.sections.insert(duty, items.into()));
     if before
         .is_none_or(|section| section.iter().all(|finding| finding.state != ItemState::LeftOut))
@@ -133,7 +133,7 @@ fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
 }
 
 /// Adds the gaps to the board's problems, which health reads.
-pub(super) fn add_problems(task: &Task, board: &mut Board) {
+pub(super) fn add_problems(task: &Task, board: &mut MirrorProgress) {
     let scope = scope(task, Vec::new());
     for (duty, items) in &board.sections {
         let list =
@@ -156,7 +156,7 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) =
         task.board(|board| (board.sections.clone(), board.schemas_served < board.asked));
     sections.retain(|_, _| task.node.directs(&task.node.image()));
-    let late = sections.remove(&Duty::Watch);
+    let late = sections.remove(&DirectorJob::Watch);
     if is_closed(task) {
         return Readiness::of(late.iter().flat_map(|section| section.iter()), scope);
     }
@@ -166,9 +166,10 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
         if is_missing {
             unknown.extend(as_items(stored_gaps(task, duty)));
         }
-        if is_missing || (duty == Duty::Schemas && awaits_schemas) {
-            let pending =
-                |kind| Item::new(ItemState::Behind, format!("{kind}s"), "not compared yet").firm();
+        if is_missing || (duty == DirectorJob::Schemas && awaits_schemas) {
+            let pending = |kind| {
+                Item::new(ItemState::Behind, format!("{kind}s"), "not compared yet").unwaivable()
+            };
             unknown.extend(kinds.iter().map(pending));
         }
     }
@@ -188,7 +189,7 @@ async fn of_director(task: &Task, scope: &Scope) -> Readiness {
 /// Combines the director's items with those for records. `topics` must be sorted by name.
 pub(super) async fn gather(
     task: &Task,
-    board: &Board,
+    board: &MirrorProgress,
     topics: &[TopicRow],
     scope: &Scope,
 ) -> Result<Readiness> {
@@ -213,7 +214,7 @@ pub(super) async fn gather(
     let outage = mirror
         .is_paused
         .then_some(paused)
-        .or(board.problems.get(&Duty::Source).map(|problems| problems.concat()));
+        .or(board.problems.get(&DirectorJob::Source).map(|problems| problems.concat()));
     if outage.is_some() {
         // All copies fail because of this outage, so it is reported once and they count as behind.
         let is_stopped = |name: &String| {
@@ -227,7 +228,7 @@ pub(super) async fn gather(
                 (ItemState::Behind, "it waits for the source".to_owned())
         });
     }
-    items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).firm()));
+    items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).unwaivable()));
     Ok(of_director(task, scope).await.and(&items, scope))
 }
 

@@ -29,13 +29,13 @@ pub(crate) const WAIT_MS_MAX: i64 = 20_000;
 
 /// What is known of one topic's writes. Each figure is a lower bound.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Rhythm {
+pub(crate) struct WriteActivity {
     /// The silences between writes, the latest first.
     pauses_ms: VecDeque<i64>,
     silence_ms: i64,
 }
 
-impl Rhythm {
+impl WriteActivity {
     /// Derives the pauses from timestamp lookups, latest first. Each of the `probes` has the age
     /// that was looked up, and the age of the first write since then.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
@@ -99,14 +99,14 @@ impl Rhythm {
 struct Watched {
     ends: i128,
     moved_ms: Option<i64>,
-    rhythm: Rhythm,
+    rhythm: WriteActivity,
 }
 
 /// When the director saw each topic's end offsets move, on its monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct Sightings(BTreeMap<String, Watched>);
+pub(crate) struct EndOffsetHistory(BTreeMap<String, Watched>);
 
-impl Sightings {
+impl EndOffsetHistory {
     /// Records one observation. `ends` has the sum of each topic's end offsets.
     pub(crate) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
         self.0.retain(|topic, _| ends.contains_key(topic));
@@ -114,7 +114,7 @@ impl Sightings {
             let known = self.0.entry(topic).or_insert(Watched {
                 ends,
                 moved_ms: None,
-                rhythm: Rhythm::default(),
+                rhythm: WriteActivity::default(),
             });
             if known.ends < ends && known.moved_ms.replace(now_ms).is_some() {
                 known.rhythm.pauses_ms.push_front(known.rhythm.silence_ms);
@@ -129,7 +129,7 @@ impl Sightings {
         }
     }
 
-    pub(crate) fn rhythm(&self, topic: &str) -> Option<Rhythm> {
+    pub(crate) fn write_activity(&self, topic: &str) -> Option<WriteActivity> {
         self.0.get(topic).map(|sighting| sighting.rhythm.clone())
     }
 }
@@ -180,7 +180,7 @@ pub(crate) async fn probe(
     source: &Source,
     topics: &Topics,
     now: TimestampMs,
-) -> Result<BTreeMap<String, Rhythm>> {
+) -> Result<BTreeMap<String, WriteActivity>> {
     let all = topics.values().flat_map(|topic| {
         (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))
     });
@@ -203,7 +203,7 @@ pub(crate) async fn probe(
     let rhythm = |topic: &String| {
         let probes =
             ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
-        (topic.clone(), Rhythm::from_probes(probes))
+        (topic.clone(), WriteActivity::from_probes(probes))
     };
     Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic)).into_iter().map(rhythm).collect_tree())
 }
@@ -216,7 +216,8 @@ mod tests {
     /// For writes of these ages.
     fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {
         let writes = BTreeSet::from_iter(writes);
-        Rhythm::from_probes(ages().map(|age| (age, writes.range(..=age).last().copied()))).wait_ms()
+        WriteActivity::from_probes(ages().map(|age| (age, writes.range(..=age).last().copied())))
+            .wait_ms()
     }
 
     #[test]
@@ -242,8 +243,8 @@ mod tests {
 
     #[test]
     fn a_busy_producer_may_hide_a_slow_one() {
-        let mut busy = Rhythm::from_probes(ages().map(|age| (age, Some(age))));
-        let mut once = Rhythm::from_probes(ages().map(|age| (age, Some(100))));
+        let mut busy = WriteActivity::from_probes(ages().map(|age| (age, Some(age))));
+        let mut once = WriteActivity::from_probes(ages().map(|age| (age, Some(100))));
         busy.assume_hidden_producer();
         once.assume_hidden_producer();
         assert_eq!([busy.wait_ms(), once.wait_ms()], [7_000, 0]);
@@ -251,10 +252,10 @@ mod tests {
 
     #[test]
     fn moving_ends_show_a_producer_whatever_its_timestamps() {
-        let mut seen = Sightings::default();
+        let mut seen = EndOffsetHistory::default();
         for second in 0..40 {
             seen.note(second * 1_000, [("t".to_owned(), i128::from(second.min(20) / 5))].into());
-            let waits = seen.rhythm("t").is_some_and(|rhythm| rhythm.wait_ms() > 0);
+            let waits = seen.write_activity("t").is_some_and(|rhythm| rhythm.wait_ms() > 0);
             assert_eq!(waits, (10..27).contains(&second), "{second}");
         }
     }

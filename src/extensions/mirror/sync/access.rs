@@ -228,7 +228,7 @@ impl<'a> Plan<'a> {
     fn unreadable(&mut self, plural: &str, advice: &str, error: &purlin_client_core::Error) {
         self.items.push(match is_denied(error) {
             true => Item::left_out(plural, advice),
-            false => Item::left_out(plural, error.to_string()).firm(),
+            false => Item::left_out(plural, error.to_string()).unwaivable(),
         });
     }
 }
@@ -272,7 +272,9 @@ pub(crate) async fn copy(
     match members {
         Ok(Some(theirs)) => plan.memberships(&theirs, added),
         Ok(None) => {}
-        Err(error) => plan.items.push(Item::left_out("memberships", error.to_string()).firm()),
+        Err(error) => {
+            plan.items.push(Item::left_out("memberships", error.to_string()).unwaivable())
+        }
     }
     match acls {
         Ok(acls) => {

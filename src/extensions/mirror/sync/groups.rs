@@ -375,7 +375,7 @@ async fn read_back(
                 "groups",
                 "a group coordinator of this cluster is unavailable",
             )
-            .firm(),
+            .unwaivable(),
         ]);
     };
     let sent = theirs.positions(limits);

@@ -63,7 +63,7 @@ impl SourceTopics {
         let own_id = image.cluster_id().to_string();
         let mut cycle = None;
         let mut items = unmatched(task, source, &image, &selected);
-        items.extend(outrun(task, source, &image, &selected).await);
+        items.extend(written_after_cutover(task, source, &image, &selected).await);
         let suspects =
             [recreated(task, &image, &selected), retired_by_name(task, &image, &selected)];
         items.extend(with_records(source, &selected, suspects.concat()).await);
@@ -87,7 +87,7 @@ impl SourceTopics {
                 cycle = Some(name.clone());
                 return false;
             }
-            items.extend(local.map(|topic| in_the_way(&image, topic, &source.id)));
+            items.extend(local.map(|topic| name_conflict(&image, topic, &source.id)));
             local.is_none()
         });
         let configs = configs::read(source, &selected, image.state()).await?;
@@ -330,7 +330,7 @@ fn gap(topic: &str, cause: impl Into<String>) -> Item {
 }
 
 /// The item for a selected topic of the source whose name is taken here.
-fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
+fn name_conflict(image: &Image, topic: &Topic, source: &str) -> Item {
     let name = topic.name.as_str();
     let mirrors = image.state().mirrors();
     let link = mirrors
@@ -362,7 +362,12 @@ fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
 }
 
 /// The topics that were cut over early, as in a rehearsal, and whose source has more records.
-async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
+async fn written_after_cutover(
+    task: &Task,
+    source: &Source,
+    image: &Image,
+    listed: &Topics,
+) -> Vec<Item> {
     let mut links = BTreeMap::new();
     let mut theirs = Topics::new();
     for (topic, link) in
@@ -441,7 +446,7 @@ async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) ->
 }
 
 /// The topics that have appeared at the source of a mirror that is cut over as a whole.
-pub(crate) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>> {
+pub(crate) async fn new_source_topics(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let listed = source.topics(None).await?;
     let image = task.node.image();
     let mut items = with_records(source, &listed, recreated(task, &image, &listed)).await;
@@ -469,7 +474,7 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
             let advice = format!(
                 "keep the copy with purlin mirror failover {mirror} --topic {name}, or delete it here"
             );
-            items.push(gap(name, format!("{cause}; {advice}")).firm());
+            items.push(gap(name, format!("{cause}; {advice}")).unwaivable());
         }
     }
     let failed_over = state.mirrors().notes(mirror, Sheet::FailoverGaps).keys();
@@ -478,7 +483,7 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
             let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";
             items.push(image.topic_by_name(&theirs.name).map_or_else(
                 || gap(&theirs.name, cause),
-                |topic| in_the_way(image, topic, &source.id),
+                |topic| name_conflict(image, topic, &source.id),
             ));
         }
     }

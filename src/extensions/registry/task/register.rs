@@ -126,7 +126,7 @@ impl Candidate {
 }
 
 /// The versions of a subject that differ from `sent` only in spacing and comments.
-fn spelled_alike(
+fn equivalent_versions(
     view: &View,
     subject: &str,
     sent: &Content,
@@ -230,7 +230,7 @@ impl Task<'_> {
             }
             if schema.is_err() {
                 forms.push(form(bundle.content.source()));
-                forms.extend(spelled_alike(&view, &subject, &bundle.content, deadline)?);
+                forms.extend(equivalent_versions(&view, &subject, &bundle.content, deadline)?);
             }
             Ok(Candidate { schema, unparsable: lenient.err(), forms, former, basis })
         };

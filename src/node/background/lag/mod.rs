@@ -118,7 +118,7 @@ impl Lags {
         known.forget_unused();
         let now = node.clock.now();
         let statics = node.statics();
-        let look = Look { image: &image, extents: &extents, next_records: &known, now };
+        let look = LagInputs { image: &image, extents: &extents, next_records: &known, now };
         let last_look = self.readings();
         let mut earlier = BTreeMap::new();
         earlier.extend(last_look.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
@@ -144,14 +144,14 @@ fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
 }
 
 /// The inputs of one measurement.
-struct Look<'a> {
+struct LagInputs<'a> {
     image: &'a Image,
     extents: &'a Extents,
     next_records: &'a NextRecords,
     now: TimestampMs,
 }
 
-impl Look<'_> {
+impl LagInputs<'_> {
     fn read(
         &self,
         offsets: &TopicOffsets,

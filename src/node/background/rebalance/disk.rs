@@ -21,7 +21,7 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
         if image.state().broker_count() > 1 && image.is_alive(reconciler.node) {
             let local = Arc::clone(reconciler);
             if let Some(Some(disk)) =
-                spawn::blocking("disk usage", move || news(&local, &image)).await
+                spawn::blocking("disk usage", move || changed_usage(&local, &image)).await
                 && let Err(error) = metadata.report_disk(reconciler.node, disk).await
             {
                 purlin_base::debug!(%error, "cannot report the disk usage; retrying");
@@ -32,7 +32,7 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
 }
 
 /// The disk's usage, if it has changed since the last report. May block on the disk.
-fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
+fn changed_usage(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     let state = image.state();
     let node = reconciler.node;
     let statics = reconciler.statics();

@@ -104,14 +104,16 @@ fn follow_metadata(
     let stop = || stop_background.clone();
     reconciler.fetchers.set_broker_epoch(broker.epoch());
     let interval = Duration::from_millis(startup.config.broker.heartbeat_interval_ms());
-    tasks.push(startup.spawn_control("heartbeats", Arc::clone(broker).beat(interval, stop())));
+    tasks.push(
+        startup.spawn_control("heartbeats", Arc::clone(broker).send_heartbeats(interval, stop())),
+    );
     let recorder =
         version::Recorder::new(&startup.dir, Arc::clone(&startup.disk), metadata.clone());
     recorder.record()?;
 
     let (reconciled, receiver) = watch::channel(None);
     let following = follow(Arc::clone(reconciler), Arc::clone(broker), reconciled, stop());
-    let proposing = controller_requests::carry(
+    let proposing = controller_requests::send_proposals(
         Arc::clone(&notices.controller_requests),
         Arc::clone(broker),
         Arc::clone(&reconciler.table),
@@ -138,7 +140,7 @@ async fn await_unfenced(
     mut reconciled: watch::Receiver<Option<Reconciled>>,
 ) -> Result<(), Error> {
     let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
-    parts.broker.seeds.refuse_if_apart(&parts.broker).await?;
+    parts.broker.seeds.refuse_separate_cluster(&parts.broker).await?;
     // The first reconciled image is at least as new as the registration.
     reconciled.wait_for(Option::is_some).await.map_err(ended)?;
     // Losses are reported first, or the node could be elected for records that it has lost.

@@ -75,7 +75,10 @@ impl PeriodicWork {
                     "high watermarks",
                     outage::record_watermarks(Arc::clone(quorum), stop()),
                 ),
-                spawn::spawn("upkeep", maintenance::keep_up(reconciler(), metadata(), stop())),
+                spawn::spawn(
+                    "upkeep",
+                    maintenance::maintain_replicas(reconciler(), metadata(), stop()),
+                ),
                 spawn::spawn("memory", Arc::clone(memory).watch(stop())),
                 spawn::spawn("idempotency keys", key_expiry),
                 spawn::spawn(

@@ -119,7 +119,7 @@ impl Migration<'_> {
             }
             self.exchange_addresses(&poll, log.as_ref()).await;
             self.check_can_rejoin(&poll)?;
-            self.remind(&poll, &mut reminded);
+            self.log_waiting(&poll, &mut reminded);
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -169,7 +169,7 @@ impl Migration<'_> {
     }
 
     /// Logs whom this node waits for, when that changes and from time to time.
-    fn remind(&self, poll: &PeerPoll, last: &mut Option<(Instant, Vec<NodeId>)>) {
+    fn log_waiting(&self, poll: &PeerPoll, last: &mut Option<(Instant, Vec<NodeId>)>) {
         let status = self.metadata.status();
         let is_silent = |node: &NodeId| {
             *node != status.node_id

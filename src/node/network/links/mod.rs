@@ -28,7 +28,7 @@ const PING_MS_MAX: u64 = 4_000;
 pub(crate) struct Monitor(Mutex<Routes>);
 
 /// A peer, and the relay through which it is pinged, if any.
-type Way = (NodeId, Option<NodeId>);
+type PingRoute = (NodeId, Option<NodeId>);
 
 impl Monitor {
     pub(crate) fn new(own: NodeId) -> Self {
@@ -81,7 +81,7 @@ struct Task {
     pool: Pool,
     peers: BTreeMap<NodeId, Peer>,
     /// The pings in flight: one per way at most.
-    open: Vec<Way>,
+    open: Vec<PingRoute>,
 }
 
 #[derive(Default)]
@@ -114,7 +114,7 @@ impl Task {
         self.reroute();
     }
 
-    fn ping(&mut self) -> Vec<BoxFuture<'static, (Way, Option<Pong>)>> {
+    fn ping(&mut self) -> Vec<BoxFuture<'static, (PingRoute, Option<Pong>)>> {
         let ping: Ping = self.monitor.routes().tick();
         self.reroute();
         let mut pings: Vec<BoxFuture<'static, _>> = Vec::new();
@@ -139,13 +139,13 @@ impl Task {
         pings
     }
 
-    fn take(&mut self, way: Way, pong: Option<Pong>) {
+    fn take(&mut self, way: PingRoute, pong: Option<Pong>) {
         self.open.retain(|open| *open != way);
         let Some(pong) = pong else { return };
         let mut routes = self.monitor.routes();
         match way {
-            (node, None) => routes.heard_directly(node, &pong),
-            (node, Some(via)) => routes.heard_through(node, via, &pong),
+            (node, None) => routes.on_direct_pong(node, &pong),
+            (node, Some(via)) => routes.on_relayed_pong(node, via, &pong),
         }
         let has_changed = self.peers.iter().any(|(node, peer)| routes.via(*node) != peer.via);
         drop(routes);

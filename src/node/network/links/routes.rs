@@ -144,7 +144,7 @@ impl Routes {
     }
 
     /// Takes a response that came over the link to `from`.
-    pub(super) fn heard_directly(&mut self, from: NodeId, pong: &Pong) {
+    pub(super) fn on_direct_pong(&mut self, from: NodeId, pong: &Pong) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.note(pong);
         (peer.silent, peer.steady) = (0, peer.steady.saturating_add(1));
@@ -170,7 +170,7 @@ impl Routes {
     }
 
     /// Takes a response that came from `from` through `via`.
-    pub(super) fn heard_through(&mut self, from: NodeId, via: NodeId, pong: &Pong) {
+    pub(super) fn on_relayed_pong(&mut self, from: NodeId, via: NodeId, pong: &Pong) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.note(pong);
         if let Some(relay) = peer.relay.as_mut().filter(|relay| relay.via == via) {

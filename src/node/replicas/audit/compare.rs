@@ -63,7 +63,7 @@ impl Scope {
 }
 
 /// Why a range has no result.
-enum Halt {
+enum RangeFailure {
     /// Retention has moved a replica's log start past the range's start, to this offset.
     Overtaken(Offset),
     /// The audit ends. [`Audit::obstacles`] has the reason.
@@ -131,7 +131,7 @@ pub(super) async fn run(
 }
 
 impl Audit<'_> {
-    async fn compare(&mut self, followers: Vec<NodeId>) -> Result<(), Halt> {
+    async fn compare(&mut self, followers: Vec<NodeId>) -> Result<(), RangeFailure> {
         // The leader opens its own session first, so that two audits never block each other.
         self.call_all(|_| Call::Open).await?;
         self.nodes.extend(followers);
@@ -142,7 +142,7 @@ impl Audit<'_> {
         };
         let positions: Vec<Position> = opened.filter_map(position).collect();
         let Some(leader) = positions.first().filter(|_| positions.len() > 1) else {
-            return Err(Halt::Abandoned);
+            return Err(RangeFailure::Abandoned);
         };
         let scope = Scope::of(leader, &positions);
         self.scope = Some(scope);
@@ -156,13 +156,13 @@ impl Audit<'_> {
         Ok(())
     }
 
-    async fn compare_keys(&mut self, mut range: Range<Offset>) -> Result<(), Halt> {
+    async fn compare_keys(&mut self, mut range: Range<Offset>) -> Result<(), RangeFailure> {
         for _ in 0..=OVERTAKEN_MAX {
             if range.is_empty() {
                 return Ok(());
             }
             match self.vote(true, &range).await {
-                Err(Halt::Overtaken(start)) => range.start = start,
+                Err(RangeFailure::Overtaken(start)) => range.start = start,
                 other => return other.map(drop),
             }
         }
@@ -170,10 +170,12 @@ impl Audit<'_> {
         Ok(())
     }
 
-    async fn compare_batches(&mut self, mut range: Range<Offset>) -> Result<(), Halt> {
+    async fn compare_batches(&mut self, mut range: Range<Offset>) -> Result<(), RangeFailure> {
         while !range.is_empty() {
             match self.vote(false, &range).await {
-                Ok(next) | Err(Halt::Overtaken(next)) => range.start = next.max(range.start.next()),
+                Ok(next) | Err(RangeFailure::Overtaken(next)) => {
+                    range.start = next.max(range.start.next())
+                }
                 Err(halt) => return Err(halt),
             }
         }
@@ -181,7 +183,7 @@ impl Audit<'_> {
     }
 
     /// Compares the range, or its first batches, and returns the offset to continue at.
-    async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, Halt> {
+    async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, RangeFailure> {
         let mut views = self.views(by_key, range).await?;
         let furthest = |views: &[(NodeId, View)]| {
             views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end)
@@ -201,7 +203,7 @@ impl Audit<'_> {
 
     /// Whether any replica's first batches of the range were compacted. A replica that copied them
     /// so does not know that, and the topic's policy may have changed since.
-    async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, Halt> {
+    async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, RangeFailure> {
         let method = Method::Batches;
         let from = range.start;
         let upto = range.end;
@@ -217,7 +219,7 @@ impl Audit<'_> {
         &mut self,
         by_key: bool,
         range: &Range<Offset>,
-    ) -> Result<Vec<(NodeId, View)>, Halt> {
+    ) -> Result<Vec<(NodeId, View)>, RangeFailure> {
         self.scans = self.scans.wrapping_add(1);
         let method = if by_key { Method::Keys { scan: self.scans } } else { Method::Batches };
         let from = range.start;
@@ -232,7 +234,7 @@ impl Audit<'_> {
             for (node, response) in self.call_all(step).await? {
                 let Response::Stepped { view, bytes, pause_ms } = response else {
                     self.obstacles.push(format!("node {node} sent an unexpected response"));
-                    return Err(Halt::Abandoned);
+                    return Err(RangeFailure::Abandoned);
                 };
                 if node == self.auditor.reconciler.node {
                     self.bytes += bytes;
@@ -255,7 +257,7 @@ impl Audit<'_> {
     async fn call_all(
         &mut self,
         call: impl Fn(Option<u64>) -> Call,
-    ) -> Result<Vec<(NodeId, Response)>, Halt> {
+    ) -> Result<Vec<(NodeId, Response)>, RangeFailure> {
         let deadline = Instant::now() + Duration::from_millis(BUSY_MS_MAX);
         let mut responses: Vec<(NodeId, Response)> = Vec::new();
         loop {
@@ -264,7 +266,7 @@ impl Audit<'_> {
                 Pace::Unlimited => call(None),
                 Pace::Stop => {
                     self.obstacles.push("the audit was stopped".to_owned());
-                    return Err(Halt::Abandoned);
+                    return Err(RangeFailure::Abandoned);
                 }
             };
             // Replicas that have responded get `Open` instead, which only keeps their sessions
@@ -282,13 +284,13 @@ impl Audit<'_> {
             for (node, result) in results {
                 match result {
                     Ok(response) => responses.push((node, response)),
-                    Err(Obstacle::Overtaken(start)) => return Err(Halt::Overtaken(start)),
+                    Err(Obstacle::Overtaken(start)) => return Err(RangeFailure::Overtaken(start)),
                     Err(Obstacle::Busy(_)) if Instant::now() < deadline => {}
                     Err(Obstacle::Busy(why) | Obstacle::Unavailable(why)) => {
                         self.obstacles.push(format!("node {node} {why}"));
                         self.nodes.retain(|other| *other != node);
                         if node == self.auditor.reconciler.node || self.nodes.len() < 2 {
-                            return Err(Halt::Abandoned);
+                            return Err(RangeFailure::Abandoned);
                         }
                     }
                 }

@@ -34,7 +34,7 @@ impl<F: Fetchers> Reconciler<F> {
             let partition_id = (row.topic_id?, name.partition);
             self.controller_requests
                 .evidence
-                .can_vouch_for(partition_id)
+                .covers_replica(partition_id)
                 .then_some((partition_id, row.flushed?))
         });
         let peers = self.departures.lock().not_failed();

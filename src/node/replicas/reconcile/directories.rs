@@ -42,7 +42,7 @@ pub(crate) fn removal(disk: Arc<dyn Disk>) -> Removal {
 
 impl Removal {
     /// Notes that a directory may be left without a replica.
-    pub(super) fn look_again(&self) {
+    pub(super) fn request_directory_scan(&self) {
         self.is_due.store(true, Ordering::Relaxed);
     }
 
@@ -139,7 +139,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
         self.sync_names();
-        self.removal.look_again();
+        self.removal.request_directory_scan();
         if !is_deleted(image, owner) {
             purlin_base::warn!(
                 dir = %dir.display(), aside = %aside.display(),
@@ -270,7 +270,7 @@ impl<F: Fetchers> Reconciler<F> {
             let dir = self.logs_dir.join(&entry.name);
             if dir.extension().is_some_and(|suffix| suffix == STRAY) {
                 match self.owner_of(&entry.name) {
-                    id if is_deleted(image, id) => doomed.extend(self.doom(&dir, id)),
+                    id if is_deleted(image, id) => doomed.extend(self.mark_for_removal(&dir, id)),
                     _ => strays.push(dir),
                 }
             } else if let Some((id, leftover)) = self.unassigned(image, &entry.name) {
@@ -279,7 +279,7 @@ impl<F: Fetchers> Reconciler<F> {
                         moved.extend(
                             TopicPartition::parse(&entry.name).map(|one| (id, one.partition)),
                         );
-                        doomed.extend(self.doom(&dir, id));
+                        doomed.extend(self.mark_for_removal(&dir, id));
                     }
                     Leftover::Pending => {}
                     Leftover::Stray => self.keep_as_stray(&dir, id),
@@ -319,16 +319,16 @@ impl<F: Fetchers> Reconciler<F> {
     /// Renames a deleted partition's directory, so that its name is free.
     pub(super) fn set_aside(&self, partition: &Partition) -> Option<PathBuf> {
         let dir = self.logs_dir.join(partition.topic_partition().to_string());
-        self.doom(&dir, partition.topic_id())
+        self.mark_for_removal(&dir, partition.topic_id())
     }
 
     /// Marks a directory for removal, and returns its new path.
-    fn doom(&self, dir: &Path, id: TopicId) -> Option<PathBuf> {
+    fn mark_for_removal(&self, dir: &Path, id: TopicId) -> Option<PathBuf> {
         match rename_aside(&self.disk, dir, &id.to_string(), DELETED) {
             Ok(aside) => Some(aside),
             Err(error) => {
                 purlin_base::error!(%error, dir = %dir.display(), "a deleted partition's directory cannot be renamed");
-                self.removal.look_again();
+                self.removal.request_directory_scan();
                 None
             }
         }

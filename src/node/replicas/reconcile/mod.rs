@@ -34,7 +34,7 @@ pub(crate) use watermarks::WatermarkFile;
 use super::controller_requests::ControllerRequests;
 use checked::Known;
 use checkpoints::Checkpoints;
-use open::{Moment, Unopened};
+use open::{OpenTime, Unopened};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::ordered::CollectTree as _;
@@ -211,7 +211,7 @@ impl<F: Fetchers> Reconciler<F> {
                 purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
             }
         }
-        self.open_each(image, openings, Moment::Running, |_| Known::default());
+        self.open_each(image, openings, OpenTime::Running, |_| Known::default());
         self.configure_changed(image, delta);
         for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
             self.fetchers.set_address(broker.id, &broker.rpc);

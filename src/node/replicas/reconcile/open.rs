@@ -23,7 +23,7 @@ pub(crate) struct Unopened {
 
 /// When a partition is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum OpenTime {
     /// At the start, with metadata from before this process registered.
     Unconfirmed {
         clean_shutdown: bool,
@@ -34,7 +34,7 @@ pub(super) enum Moment {
     Running,
 }
 
-impl Moment {
+impl OpenTime {
     fn follows_clean_shutdown(self) -> bool {
         matches!(self, Self::Start { clean_shutdown } | Self::Unconfirmed { clean_shutdown } if clean_shutdown)
     }
@@ -55,7 +55,7 @@ impl<F: Fetchers> Reconciler<F> {
                  incomplete until they are in sync again"
             );
         }
-        let moment = Moment::Start { clean_shutdown };
+        let moment = OpenTime::Start { clean_shutdown };
         self.confirm_open(image, moment, rolled_back);
         self.tidy_up(image);
         let mut openings = self.assigned(image);
@@ -85,7 +85,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Creates, renames and deletes none.
     pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
         let remembered = Remembered::read(&self.disk, &self.logs_dir);
-        let moment = Moment::Unconfirmed { clean_shutdown };
+        let moment = OpenTime::Unconfirmed { clean_shutdown };
         let threads = PARTITION_OPENERS_MAX;
         let openings = self.assigned(image);
         spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
@@ -110,7 +110,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Checks the partitions that were opened for reading against current metadata.
-    fn confirm_open(&self, image: &Image, moment: Moment, rolled_back: bool) {
+    fn confirm_open(&self, image: &Image, moment: OpenTime, rolled_back: bool) {
         let evidence = &self.controller_requests.evidence;
         for partition in self.table.all() {
             let topic_id = partition.topic_id();
@@ -143,7 +143,7 @@ impl<F: Fetchers> Reconciler<F> {
         &self,
         image: &Image,
         openings: Vec<(&Topic, PartitionIndex)>,
-        moment: Moment,
+        moment: OpenTime,
         known: impl Fn(&TopicPartition) -> Known + Sync,
     ) {
         let threads = if F::THREADED { PARTITION_OPENERS_MAX } else { 1 };
@@ -172,7 +172,7 @@ impl<F: Fetchers> Reconciler<F> {
                 self.failed().remove(&(topic_id, index));
                 continue;
             };
-            self.open(image, topic, index, known, Moment::Running);
+            self.open(image, topic, index, known, OpenTime::Running);
             if let Some(partition) = self.table.by_id(topic_id, index) {
                 self.assign(image, topic, &partition);
             }
@@ -219,7 +219,7 @@ impl<F: Fetchers> Reconciler<F> {
         self.failed()
             .insert((topic_id, index), Unopened { name: name.clone(), known, has_failed: true });
         self.take_out(topic_id, index);
-        self.open(image, topic, index, known, Moment::Running);
+        self.open(image, topic, index, known, OpenTime::Running);
         // It gets its role with the change that brings it back online.
     }
 
@@ -229,7 +229,7 @@ impl<F: Fetchers> Reconciler<F> {
         topic: &Topic,
         index: PartitionIndex,
         known: Known,
-        moment: Moment,
+        moment: OpenTime,
     ) {
         let name = TopicPartition::new(topic.name.clone(), index);
         // The partition is noted as failed first, so that it is retried even after a panic. A
@@ -249,7 +249,7 @@ impl<F: Fetchers> Reconciler<F> {
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
                 self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
-                self.removal.look_again();
+                self.removal.request_directory_scan();
                 // Others have to lead it meanwhile.
                 self.controller_requests.failed((topic.id, index));
             }
@@ -262,7 +262,7 @@ impl<F: Fetchers> Reconciler<F> {
         topic: &Topic,
         name: &TopicPartition,
         known: Known,
-        moment: Moment,
+        moment: OpenTime,
     ) -> Result<Arc<Partition>, String> {
         let dir = self.logs_dir.join(name.to_string());
         let is_its_own = self
@@ -349,13 +349,13 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
     /// member without a directory belongs to a new partition and has lost nothing.
-    fn report_loss(&self, topic: &Topic, index: PartitionIndex, moment: Moment) {
-        if matches!(moment, Moment::Unconfirmed { .. }) {
+    fn report_loss(&self, topic: &Topic, index: PartitionIndex, moment: OpenTime) {
+        if matches!(moment, OpenTime::Unconfirmed { .. }) {
             // Reported by `confirm_open`, which has the current replica sets.
             return self.controller_requests.evidence.lost((topic.id, index));
         }
         let Some(decided) = topic.partition(index) else { return };
-        let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
+        let is_new = moment == OpenTime::Running && decided.isr.contains(&self.node);
         if !is_new && decided.replicas.len() != 1 {
             self.controller_requests.evidence.lost((topic.id, index));
         }

@@ -72,10 +72,10 @@ impl Mesh {
                 }
                 let pong = self.nodes[to].respond(id(from), &ping);
                 if let Some(via) = via {
-                    self.nodes[from].heard_through(id(to), via, &pong);
+                    self.nodes[from].on_relayed_pong(id(to), via, &pong);
                 }
                 if self.is_open(from, to) {
-                    self.nodes[from].heard_directly(id(to), &pong);
+                    self.nodes[from].on_direct_pong(id(to), &pong);
                 }
             }
         }
