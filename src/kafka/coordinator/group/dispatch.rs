@@ -23,7 +23,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
 /// From this version on several members can leave at once, each with its own error.
-const SEVERAL_FROM: i16 = 3;
+const BATCHED_LEAVE_FROM: i16 = 3;
 
 impl Groups {
     /// Handles JoinGroup; nothing when the response has to wait for other members.
@@ -69,19 +69,19 @@ impl Groups {
             let error_code = ErrorCode::InvalidGroupId;
             return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
         }
-        if caller.version < SEVERAL_FROM {
+        if caller.version < BATCHED_LEAVE_FROM {
             let member_id = std::mem::take(&mut request.member_id);
             request.members = vec![LeavingMember { member_id, ..Default::default() }];
         }
 
-        if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
-            return self.consumer().leave_consumer_group(step, caller, request);
-        }
-        let members = self.classic().leave_classic_group(step, &request);
+        let members = match self.table.groups.get(&request.group_id) {
+            Some(Group::Consumer(_)) => self.consumer().leave_consumer_group(step, request),
+            _ => self.classic().leave_classic_group(step, &request),
+        };
         Response::LeaveGroup(LeaveGroupResponse {
-            // Where the response holds only one error, it is that of the one member.
+            // The old versions do not encode `members`, so they carry the one member's error here.
             error_code: match members.first() {
-                Some(member) if caller.version < SEVERAL_FROM => member.error_code,
+                Some(member) if caller.version < BATCHED_LEAVE_FROM => member.error_code,
                 _ => ErrorCode::None,
             },
             members,

@@ -23,15 +23,10 @@ use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use purlin_base::protocol::messages::leave_group::{
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember,
-};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember, LeftMember};
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeSet;
-
-/// From this version on several members leave at once.
-const MANY_LEAVE_FROM: i16 = 3;
 
 /// A join to a group in which the broker assigns.
 struct Join {
@@ -265,15 +260,13 @@ impl ConsumerGroups<'_> {
         Ok(())
     }
 
-    /// Handles LeaveGroup for a group in which the broker assigns.
+    /// Removes members from a group in which the broker assigns, and returns the result for each.
     pub(in crate::group) fn leave_consumer_group(
         &mut self,
         step: &mut Step<'_>,
-        caller: &Caller,
         request: LeaveGroupRequest,
-    ) -> Response {
+    ) -> Vec<LeftMember> {
         let name = request.group_id.detach();
-        let many = caller.version >= MANY_LEAVE_FROM;
         let leaving = request.members;
         let mut members = Vec::with_capacity(leaving.len());
         let mut left = BTreeSet::new();
@@ -294,12 +287,7 @@ impl ConsumerGroups<'_> {
             }
             self.fence_member(step, &name, &last);
         }
-        let first = members.first().map_or(ErrorCode::None, |member| member.error_code);
-        Response::LeaveGroup(LeaveGroupResponse {
-            error_code: if many { ErrorCode::None } else { first },
-            members: if many { members } else { Vec::new() },
-            ..Default::default()
-        })
+        members
     }
 
     /// Resolves the id of a leaving member. An operator may remove a member of either protocol, and

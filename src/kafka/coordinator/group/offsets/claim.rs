@@ -8,7 +8,8 @@
 //! - After such a rewind, the partition counts as held since that epoch, which refuses older
 //!   commits.
 
-use super::{Offsets, may_be_same};
+use super::pending::Pending;
+use super::store::{Store, may_be_same};
 use crate::group::record::OffsetKey;
 use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
@@ -34,7 +35,8 @@ struct Row<'a> {
 impl<'a> Claim<'a> {
     /// `topics` has an entry for each topic of the request.
     pub(super) fn new(
-        offsets: &Offsets,
+        store: &Store,
+        pending: &Pending,
         request: &OffsetCommitRequest,
         topics: &'a [Option<Topic>],
         is_transactional: bool,
@@ -45,11 +47,11 @@ impl<'a> Claim<'a> {
             for row in requested.partitions.iter().filter(|row| topic.has(row.partition_index)) {
                 let group = request.group_id.clone();
                 let partition = row.partition_index;
-                let stored = offsets.store.get(&group, &topic.name, partition);
+                let stored = store.get(&group, &topic.name, partition);
                 let key = OffsetKey { group, topic: topic.name.clone(), partition };
-                let pending =
-                    offsets.pending.values(&key).map(|commit| (commit.topic_id, commit.offset));
-                let is_rewind = pending
+                let in_transactions =
+                    pending.values(&key).map(|commit| (commit.topic_id, commit.offset));
+                let is_rewind = in_transactions
                     .chain(stored.map(|commit| (commit.topic_id(), commit.offset)))
                     .any(|(id, offset)| may_be_same(id, topic.id) && offset > row.committed_offset);
                 rows.push(Row { topic, partition, is_rewind });

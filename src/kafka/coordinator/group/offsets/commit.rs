@@ -2,8 +2,8 @@
 
 use super::mirrored::arriving_offset;
 use super::recreated::Committer;
-use super::store::{Author, OFFSET_BYTES};
-use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
+use super::store::{Author, OFFSET_BYTES, may_be_same};
+use super::{OffsetKey, OffsetValue, no_topic};
 use crate::group::Groups;
 use crate::group::api::Response;
 use crate::group::record::Record;
@@ -128,14 +128,14 @@ impl Groups {
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                let claim = Claim::new(&self.table.offsets, request, topics, false);
+                let claim = self.table.offsets.claim(request, topics, false);
                 group.check_commit_version(version, member_id)?;
                 group.check_commit(member_id, &claim)?;
                 self.consumer().note_consumer_rewinds(step, &request.group_id, member_id, &claim);
                 Ok(())
             }
             Some(Group::Streams(group)) => {
-                let claim = Claim::new(&self.table.offsets, request, topics, false);
+                let claim = self.table.offsets.claim(request, topics, false);
                 match group.check_commit(member_id, &claim) {
                     Ok(()) | Err(ErrorCode::StaleMemberEpoch)
                         if version < GROUP_NOT_FOUND_FROM && !group.is_empty() =>
@@ -169,7 +169,7 @@ impl Groups {
         let instance = request.group_instance_id.as_deref();
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
         let has_capacity = self.table.groups.len() < GROUPS_PER_SHARD_MAX;
-        let claim = || Claim::new(&self.table.offsets, request, topics, true);
+        let claim = || self.table.offsets.claim(request, topics, true);
         let checked = match self.table.groups.get_mut(&request.group_id) {
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(_) if is_anonymous => Ok(()),

@@ -2,9 +2,9 @@
 //!
 //! An offset that was never committed is no error: it is -1.
 
-use super::store::{Author, Committed, OFFSET_BYTES};
+use super::store::{Author, Committed, OFFSET_BYTES, may_be_same};
 use super::unread::Unread;
-use super::{Offsets, may_be_same, no_topic};
+use super::{Offsets, no_topic};
 use crate::group::Groups;
 use crate::group::Size;
 use crate::group::api::{Caller, FetchOffsets, Response};

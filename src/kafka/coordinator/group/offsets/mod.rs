@@ -46,10 +46,11 @@ use super::Groups;
 use super::record::{OffsetKey, OffsetValue};
 use super::table::{Group, GroupTable};
 use crate::admission::Shortage;
-use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
+use crate::machine::Topic;
+use purlin_base::protocol::messages::offset_commit::{OffsetCommitPartition, OffsetCommitRequest};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{Offset, ProducerId, TopicId};
+use purlin_base::types::{Offset, ProducerId};
 use store::Store;
 
 /// The committed offsets of one shard.
@@ -88,6 +89,16 @@ impl Offsets {
             }
         };
         rows.iter().map(growth).sum()
+    }
+
+    /// Finds the partitions that a commit names, and which of their offsets it moves back.
+    fn claim<'a>(
+        &self,
+        request: &OffsetCommitRequest,
+        topics: &'a [Option<Topic>],
+        is_transactional: bool,
+    ) -> Claim<'a> {
+        Claim::new(&self.store, &self.pending, request, topics, is_transactional)
     }
 
     /// Every committed offset.
@@ -147,11 +158,6 @@ impl GroupTable {
             self.groups.insert(group.detach(), Group::Classic(Default::default()));
         }
     }
-}
-
-/// Whether two ids may stand for the same topic: an old record does not say which one it means.
-fn may_be_same(one: TopicId, other: TopicId) -> bool {
-    one == other || one.is_zero() || other.is_zero()
 }
 
 /// The error code for an unknown topic, which depends on whether it was named by id or by name.

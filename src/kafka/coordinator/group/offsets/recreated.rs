@@ -7,8 +7,8 @@
 //! know no epoch, and records that were restored from a tier have it too. So epoch 0 counts as old
 //! only while it continues what a running group had committed in the deleted topic.
 
-use super::store::Committed;
-use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
+use super::store::{Committed, may_be_same};
+use super::{OffsetKey, OffsetValue, Offsets};
 use crate::group::record::Record;
 use crate::group::step::Step;
 use crate::group::table::GroupTable;

@@ -330,6 +330,11 @@ impl Store {
     }
 }
 
+/// Whether two ids may stand for the same topic: an old record does not say which one it means.
+pub(super) fn may_be_same(one: TopicId, other: TopicId) -> bool {
+    one == other || one.is_zero() || other.is_zero()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

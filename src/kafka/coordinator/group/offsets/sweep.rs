@@ -8,8 +8,7 @@
 //! for that long (KIP-211), or the members that it has do not want the topic. The offsets of a
 //! pipeline never expire: they are its position, which lasts until the pipeline is deleted.
 
-use super::may_be_same;
-use super::store::Committed;
+use super::store::{Committed, may_be_same};
 use crate::group::Groups;
 use crate::group::step::Step;
 use crate::group::table::{Group, GroupTable};
