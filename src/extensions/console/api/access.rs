@@ -1,6 +1,7 @@
 //! Users, ACLs and quotas, and the caller's own rights.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::requests::none_if;

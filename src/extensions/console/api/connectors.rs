@@ -1,6 +1,7 @@
 //! Connector pipelines, from the topic in which they keep their state.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 

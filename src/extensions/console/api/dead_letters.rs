@@ -1,7 +1,8 @@
 //! Lists a share group's dead letters that were not redriven. Their contents are served by the
 //! resource for records.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::redrive::{DeadLetters, Letter, Stopped};

@@ -1,6 +1,8 @@
 //! Consumer groups and their lag.
 
-use super::{Call, Error, to_json, topics};
+use super::call::{Call, to_json};
+use super::topics;
+use crate::error::Error;
 use crate::fan_out::{self, Bounds, ByPartition};
 use crate::limits::console::GROUPS_PER_REQUEST;
 use crate::session::Session;

@@ -1,6 +1,7 @@
 //! The cluster's health, with a next step for each reason.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use purlin_admin_api::health::{Finding, Impact};
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::health::{self, Advice, Cause, Health};

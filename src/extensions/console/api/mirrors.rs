@@ -1,6 +1,7 @@
 //! Mirrors, with the lag of their topics.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 

@@ -3,6 +3,7 @@
 
 mod access;
 mod actions;
+mod call;
 mod connectors;
 mod dead_letters;
 mod groups;
@@ -17,62 +18,19 @@ mod transactions;
 
 use super::error::Error;
 use super::login::{self, Permissions};
-use super::params::Form;
-use super::session::Session;
 use super::state::Console;
-use super::{Local, exposure, origin};
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use call::{Call, to_json};
 use purlin_admin_api::risks;
 use purlin_base::ordered::Tree as _;
 use purlin_http_server::check_transfer_coding;
 use purlin_security::access::{Operation, Resource, ResourceType};
 use purlin_security::trust::AdminCaller;
-use purlin_settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
-use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// One request.
-struct Call<'a> {
-    console: &'a Console,
-    caller: &'a AdminCaller,
-    head: &'a Parts,
-    local: Local,
-    may: Permissions,
-}
-
-impl Call<'_> {
-    /// The user to whom shared resources are accounted. It is empty without a login.
-    fn user(&self) -> &str {
-        self.caller.login.as_ref().map_or("", |login| &login.user)
-    }
-
-    async fn session(&self) -> Result<Arc<Session>, Error> {
-        self.console.sessions.open(&self.local, self.caller).await
-    }
-
-    fn params(&self, known: &[&'static str]) -> Result<Form, Error> {
-        Form::parse(&self.head.uri, known)
-    }
-
-    /// Fails if a page of another site may have sent this request.
-    fn check_origin(&self) -> Result<(), Error> {
-        origin::why_foreign(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
-    }
-
-    /// Fails unless record contents may leave the node by this request.
-    fn check_exposure(&self) -> Result<(), Error> {
-        if self.caller.login.is_some() || CONSOLE_REMOTE_RECORDS_ENABLE.get(&self.local.config) {
-            return Ok(());
-        }
-        let reason = exposure::why_not_local(self.caller.address.ip(), &self.head.headers);
-        reason.map_or(Ok(()), |reason| Err(Error::RecordsHidden(reason)))
-    }
-}
 
 pub(super) async fn respond(
     console: &Console,
@@ -96,13 +54,13 @@ pub(super) async fn respond(
             call.check_origin()?;
             records::search::start(&call, name, body).await
         }
-        ["actions", _] | ["topics", _, "search"] => Ok(only("POST")),
-        _ if is_post => Ok(only("GET,HEAD")),
+        ["actions", _] | ["topics", _, "search"] => Ok(method_not_allowed("POST")),
+        _ if is_post => Ok(method_not_allowed("GET,HEAD")),
         _ => read(&call, &path).await.map(json_response),
     }
 }
 
-fn only(methods: &'static str) -> Response {
+fn method_not_allowed(methods: &'static str) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, methods)]).into_response()
 }
 
@@ -168,10 +126,6 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
                 || call.may.allows_any(Operation::Create, ResourceType::Topic),
         },
     }))
-}
-
-fn to_json(value: &impl Serialize) -> Result<String, Error> {
-    serde_json::to_string(value).map_err(|_| Error::Internal)
 }
 
 fn json_response(body: String) -> Response {

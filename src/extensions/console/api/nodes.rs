@@ -1,6 +1,8 @@
 //! Nodes, the metadata quorum, and where the replicas are.
 
-use super::{Call, Error, to_json, topics};
+use super::call::{Call, to_json};
+use super::topics;
+use crate::error::Error;
 use crate::fan_out::{self, Disks};
 use crate::session::Session;
 use futures::future::join_all;

@@ -7,14 +7,16 @@ mod decode;
 mod merge;
 mod read;
 pub(super) mod search;
+mod seek;
 mod shown;
 
-use super::{Call, Error, to_json, topics};
+use super::call::{Call, to_json};
+use super::topics;
+use crate::error::Error;
 use crate::limits::console::{
     FIELD_BYTES_DEFAULT, FIELD_BYTES_MAX, RECORD_BYTES_MAX, RECORD_PARTITIONS_MAX,
     RECORD_READ_MS_MAX,
 };
-use crate::params::Form;
 use decode::Decoding;
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
@@ -22,75 +24,10 @@ use purlin_base::types::NodeId;
 use purlin_client_core::consumer::Isolation;
 use purlin_security::access::{Operation, Resource};
 use read::{Plan, Run};
+use seek::{Seek, format_cursor};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// An offset per partition, written `0:17,1:5`.
-type Cursor = BTreeMap<i32, i64>;
-
-/// Where a page lies.
-enum Seek {
-    /// Forward from the log start.
-    Earliest,
-    /// Forward from this offset in each partition.
-    Offset(i64),
-    /// Forward from the first record at or after this time.
-    Time(i64),
-    /// Forward from a cursor.
-    After(Cursor),
-    /// Backward from a cursor.
-    Before(Cursor),
-    /// Backward from the end, but not past the cursor.
-    Latest(Cursor),
-}
-
-impl Seek {
-    fn parse(params: &Form) -> Result<Self, Error> {
-        let names = ["offset", "time", "after", "before", "since"];
-        let mut given = names.iter().filter_map(|name| Some((*name, params.text(name)?.trim())));
-        let (name, text) = given.next().unwrap_or(("offset", "latest"));
-        if given.next().is_some() {
-            return Err(Error::BadRequest(format!("give only one of {}", names.join(", "))));
-        }
-        let number = text.parse::<i64>().ok().filter(|number| *number >= 0);
-        let cursor = "a cursor from an earlier response";
-        let (seek, expected) = match (name, text) {
-            ("offset", "latest") => return Ok(Self::Latest(Cursor::new())),
-            ("offset", "earliest") => return Ok(Self::Earliest),
-            ("offset", _) => (number.map(Self::Offset), "earliest, latest or an offset"),
-            ("time", _) => (number.map(Self::Time), "milliseconds since 1970"),
-            ("after", _) => (parse_cursor(text).map(Self::After), cursor),
-            ("before", _) => (parse_cursor(text).map(Self::Before), cursor),
-            _ => (parse_cursor(text).map(Self::Latest), cursor),
-        };
-        seek.ok_or_else(|| Error::BadRequest(format!("{name} must be {expected}")))
-    }
-
-    fn is_backward(&self) -> bool {
-        matches!(self, Self::Before(_) | Self::Latest(_))
-    }
-
-    fn cursor(&self) -> Option<&Cursor> {
-        match self {
-            Self::After(cursor) | Self::Before(cursor) | Self::Latest(cursor) => Some(cursor),
-            _ => None,
-        }
-    }
-}
-
-fn parse_cursor(text: &str) -> Option<Cursor> {
-    let entry = |entry: &str| {
-        let (partition, offset) = entry.split_once(':')?;
-        Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
-    };
-    text.split(',').map(entry).collect()
-}
-
-fn format_cursor(cursor: &Cursor) -> String {
-    let entries = cursor.iter().map(|(partition, offset)| format!("{partition}:{offset}"));
-    entries.collect::<Vec<_>>().join(",")
-}
 
 pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     call.check_exposure()?;

@@ -1,6 +1,7 @@
 //! Subjects, their versions, and the differences between those.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use crate::fan_out::NODE_WAIT;
 use crate::limits::console::PAGE_ROWS_MAX;
 use futures::future::join_all;

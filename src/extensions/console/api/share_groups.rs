@@ -2,7 +2,9 @@
 //!
 //! No Kafka API has these figures, so they come from the leaders over the rpc port.
 
-use super::{Call, Error, groups, to_json};
+use super::call::{Call, to_json};
+use super::groups;
+use crate::error::Error;
 use crate::fan_out;
 use futures::future::join_all;
 use purlin_admin_api::queues::{ClusterQueues, QueueFigures};

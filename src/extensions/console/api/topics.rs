@@ -1,6 +1,7 @@
 //! Topics, their partitions and their configs.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use crate::fan_out::{self, Bounds, ByPartition, Disks};
 use crate::session::Session;
 use purlin_admin_api::tier_usage::TierUsage;

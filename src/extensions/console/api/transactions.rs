@@ -1,6 +1,7 @@
 //! Transactional ids, and transactions that no coordinator tracks.
 
-use super::{Call, Error, to_json};
+use super::call::{Call, to_json};
+use crate::error::Error;
 use crate::fan_out;
 use futures::future::join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};

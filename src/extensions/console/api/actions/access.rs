@@ -1,6 +1,8 @@
 //! Manages users and ACLs.
 
-use super::{Call, Error, audited};
+use super::audit::audited;
+use crate::api::call::Call;
+use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::access::PASSWORD_BYTES_MAX;
 use crate::limits::console::PAGE_ROWS_MAX;

@@ -1,6 +1,7 @@
 //! Encodes a produced key or value: by default with the topic's subject, if that exists.
 
-use super::{Call, Error};
+use crate::api::call::Call;
+use crate::error::Error;
 use crate::fan_out::NODE_WAIT;
 use crate::fields::Fields;
 use crate::limits::console::DECODING_BYTES_MAX;

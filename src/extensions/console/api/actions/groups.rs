@@ -1,7 +1,9 @@
 //! Deletes groups, and redrives dead letters.
 
-use super::{Call, Error, audited};
+use super::audit::audited;
+use crate::api::call::Call;
 use crate::api::dead_letters;
+use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::console::REQUEST_MS_MAX;
 use purlin_admin_api::queues::REDRIVE_PREFIX;

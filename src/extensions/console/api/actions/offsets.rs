@@ -1,8 +1,10 @@
 //! Resets a group's offsets. A preview resolves a position; the reset commits exactly those
 //! offsets.
 
-use super::{Call, Error, audited, failure};
+use super::audit::{audited, failure};
+use crate::api::call::Call;
 use crate::api::topics;
+use crate::error::Error;
 use crate::fan_out;
 use crate::fields::Fields;
 use crate::session::Session;

@@ -1,8 +1,10 @@
 //! Writes one record.
 
+use super::audit::audited;
 use super::encode::{self, Encoding};
-use super::{Call, Error, audited};
+use crate::api::call::Call;
 use crate::api::topics;
+use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::console::{DELIVERY_MS_MAX, NODE_WAIT_MS};
 use base64::Engine as _;

@@ -1,7 +1,9 @@
 //! Creates, configures and deletes topics.
 
-use super::{Call, Error, audited, failure};
+use super::audit::{audited, failure};
+use crate::api::call::Call;
 use crate::api::topics::config_change;
+use crate::error::Error;
 use crate::fields::Fields;
 use purlin_base::types::TopicName;
 use purlin_client_core::admin::{self, ConfigChange, NewTopic};

@@ -1,7 +1,7 @@
 //! Reads the candidates for a page from the partitions of one leader.
 
-use super::Seek;
 use super::decode::Decoding;
+use super::seek::{Cursor, Seek};
 use super::shown::Record;
 use crate::limits::console::NODE_WAIT_MS;
 use purlin_base::ordered::CollectTree as _;
@@ -112,7 +112,7 @@ impl Plan<'_> {
         for (partition, found) in ends.await? {
             let end = found.offset.0;
             let start = starts.get(&partition).map_or(end, |start| end.min(*start));
-            let at = |cursor: &super::Cursor, default: i64| {
+            let at = |cursor: &Cursor, default: i64| {
                 cursor.get(&partition).map_or(default, |offset| (*offset).clamp(start, end))
             };
             let (from, to, min_offset) = match self.seek {
@@ -137,7 +137,7 @@ impl Plan<'_> {
         consumer: &mut Consumer,
         partitions: &[i32],
         start: StartAt,
-    ) -> Result<super::Cursor, Error> {
+    ) -> Result<Cursor, Error> {
         consumer.assign(self.topic, partitions, start).await?;
         Ok(consumer.progress().iter().map(|one| (one.partition, one.position.0)).collect_tree())
     }

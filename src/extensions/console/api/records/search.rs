@@ -9,7 +9,8 @@ mod query;
 mod scan;
 
 use super::decode::Decoding;
-use crate::api::{Call, topics};
+use crate::api::call::Call;
+use crate::api::topics;
 use crate::error::Error;
 use crate::limits::console as limits;
 use crate::login::Permissions;

@@ -1,7 +1,8 @@
 //! The request of a search.
 
 use super::criteria::Criteria;
-use crate::api::records::{Cursor, decode, parse_cursor};
+use crate::api::records::decode;
+use crate::api::records::seek::{Cursor, parse_cursor};
 use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};

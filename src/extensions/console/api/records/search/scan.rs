@@ -3,7 +3,8 @@
 use super::criteria::Criteria;
 use super::query::Query;
 use crate::api::records::decode::Decoding;
-use crate::api::records::{Cursor, format_cursor, shown};
+use crate::api::records::seek::{Cursor, format_cursor};
+use crate::api::records::shown;
 use crate::error::Error;
 use crate::limits::console as limits;
 use purlin_base::types::Offset;

@@ -1,0 +1,71 @@
+//! Writes the audit lines of an action, and classifies its failure.
+
+use crate::api::call::Call;
+use crate::error::Error;
+use crate::login::Permissions;
+use purlin_base::protocol::ErrorCode;
+
+/// Audit lines with the browser's address, which the brokers do not see. They are written on drop,
+/// so that a caller cannot avoid them by disconnecting.
+struct AuditEntry<'a> {
+    may: &'a Permissions,
+    action: &'a str,
+    subjects: &'a [String],
+    outcome: &'a str,
+}
+
+impl Drop for AuditEntry<'_> {
+    fn drop(&mut self) {
+        for subject in self.subjects {
+            self.may.audit(self.action, subject, self.outcome);
+        }
+    }
+}
+
+/// Makes a change, and audits it. Subjects must not hold record contents, config values or
+/// passwords.
+pub(super) async fn audited<T>(
+    call: &Call<'_>,
+    action: &str,
+    subjects: &[String],
+    change: impl Future<Output = Result<T, purlin_client_core::Error>>,
+) -> Result<T, Error> {
+    let mut entry = AuditEntry {
+        may: &call.may,
+        action,
+        subjects,
+        outcome: "unknown: the request ended first",
+    };
+    let result = change.await;
+    entry.outcome = match &result {
+        Ok(_) => "ok",
+        Err(error) if is_outcome_unknown(error) => "unknown: no response",
+        Err(error) => error.code().map_or("failed", ErrorCode::name),
+    };
+    result.map_err(failure)
+}
+
+/// Whether a change may have been made, or a record written, in spite of this error.
+fn is_outcome_unknown(error: &purlin_client_core::Error) -> bool {
+    error.is_outcome_unknown()
+        || matches!(error, purlin_client_core::Error::DeliveryTimeout { .. })
+        || error.code() == Some(ErrorCode::NotEnoughReplicasAfterAppend)
+}
+
+/// Translates the error of a change for the browser.
+pub(super) fn failure(error: purlin_client_core::Error) -> Error {
+    let message = error.to_string();
+    match error.code() {
+        _ if is_outcome_unknown(&error) => Error::OutcomeUnknown(message),
+        Some(ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId) => {
+            Error::Conflict(message)
+        }
+        Some(ErrorCode::UnknownTopicOrPartition) => Error::NotFound(message),
+        Some(ErrorCode::InvalidTopicException) => Error::BadRequest(message),
+        _ if error.is_retriable() => Error::Unavailable(message),
+        _ => match Error::from(error) {
+            Error::Unavailable(_) => Error::BadRequest(message),
+            error => error,
+        },
+    }
+}

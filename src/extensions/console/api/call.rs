@@ -1,0 +1,55 @@
+//! What every handler of the API gets: the request, its caller and the node that serves it.
+
+use crate::error::Error;
+use crate::login::Permissions;
+use crate::params::Form;
+use crate::session::Session;
+use crate::state::Console;
+use crate::{Local, exposure, origin};
+use axum::http::request::Parts;
+use purlin_security::trust::AdminCaller;
+use purlin_settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
+use serde::Serialize;
+use std::sync::Arc;
+
+/// One request.
+pub(super) struct Call<'a> {
+    pub(super) console: &'a Console,
+    pub(super) caller: &'a AdminCaller,
+    pub(super) head: &'a Parts,
+    pub(super) local: Local,
+    pub(super) may: Permissions,
+}
+
+impl Call<'_> {
+    /// The user to whom shared resources are accounted. It is empty without a login.
+    pub(super) fn user(&self) -> &str {
+        self.caller.login.as_ref().map_or("", |login| &login.user)
+    }
+
+    pub(super) async fn session(&self) -> Result<Arc<Session>, Error> {
+        self.console.sessions.open(&self.local, self.caller).await
+    }
+
+    pub(super) fn params(&self, known: &[&'static str]) -> Result<Form, Error> {
+        Form::parse(&self.head.uri, known)
+    }
+
+    /// Fails if a page of another site may have sent this request.
+    pub(super) fn check_origin(&self) -> Result<(), Error> {
+        origin::why_foreign(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
+    }
+
+    /// Fails unless record contents may leave the node by this request.
+    pub(super) fn check_exposure(&self) -> Result<(), Error> {
+        if self.caller.login.is_some() || CONSOLE_REMOTE_RECORDS_ENABLE.get(&self.local.config) {
+            return Ok(());
+        }
+        let reason = exposure::why_not_local(self.caller.address.ip(), &self.head.headers);
+        reason.map_or(Ok(()), |reason| Err(Error::RecordsHidden(reason)))
+    }
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> Result<String, Error> {
+    serde_json::to_string(value).map_err(|_| Error::Internal)
+}
