@@ -5,7 +5,8 @@
 
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};
-use super::{CatalogService, ties};
+use super::service::{CatalogService, current_image};
+use super::ties::TIES_MAX;
 use futures::future::{join_all, try_join_all};
 use purlin_admin_api::positions::Positions;
 use purlin_backup::tier::lag::{Lag, Tie};
@@ -17,7 +18,11 @@ use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_tiering::{Led, PolledOffsets};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
+
+/// The most calls that read the ties of one shard.
+const TIE_PAGES_MAX: usize = 1_024;
 
 type ByLeader = BTreeMap<NodeId, Vec<Led>>;
 
@@ -131,7 +136,7 @@ impl Leaders {
             for shard in shards {
                 let [start, end] = [from, upto]
                     .map(|offsets| offsets.get(&shard.index.0).copied().unwrap_or_default());
-                ties::read(service, *node, *shard, start..end, &mut found).await?;
+                read_ties(service, *node, *shard, start..end, &mut found).await?;
             }
             Ok::<_, String>(found)
         });
@@ -168,7 +173,7 @@ impl Leaders {
 
     /// Fails unless the nodes that responded are still the leaders, in the same epochs.
     pub(super) async fn confirm(&self, service: &CatalogService) -> Result<(), String> {
-        let image = super::current_image(service).await?;
+        let image = current_image(service).await?;
         (Self::of(&image, self.lag.clone(), self.unsaved.clone())? == *self)
             .then_some(())
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
@@ -187,4 +192,25 @@ async fn notify(
     message: impl Fn(Reply) -> Call,
 ) -> Result<(), String> {
     join_all(nodes.keys().map(|node| call(service, *node, &message))).await.into_iter().collect()
+}
+
+/// Adds the commits among these offsets of a shard that `node` leads.
+async fn read_ties(
+    service: &Arc<CatalogService>,
+    node: NodeId,
+    shard: Led,
+    mut offsets: Range<Offset>,
+    ties: &mut BTreeSet<Tie>,
+) -> Result<(), String> {
+    let mut pages = 0..TIE_PAGES_MAX;
+    while offsets.start != offsets.end {
+        if pages.next().is_none() || ties.len() > TIES_MAX {
+            return Err("they are too many".to_owned());
+        }
+        let (found, next) =
+            call(service, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
+        ties.extend(found);
+        offsets.start = next;
+    }
+    Ok(())
 }

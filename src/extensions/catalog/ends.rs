@@ -1,17 +1,14 @@
 //! Reports to any node how far the stored restore point reaches.
 
-use super::CatalogService;
-use super::peers::{Call, call};
 use purlin_backup::tier::point::Point;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The pause after a point that a deletion has caused, since every point pauses commits and uploads
 /// every partition.
-const REST: Duration = Duration::from_secs(1);
+const POINT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
 pub(super) type Wanted = Vec<(TopicId, PartitionIndex, Offset)>;
@@ -22,7 +19,7 @@ pub(super) struct StoredPoint {
     point: Mutex<Option<Point>>,
     /// The earliest time for the next point that a deletion causes. The lock is held while that is
     /// taken, so that concurrent deletions share a point.
-    rests_until: tokio::sync::Mutex<Option<Instant>>,
+    next_point_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl StoredPoint {
@@ -43,28 +40,23 @@ impl StoredPoint {
         let end = |topic, index| Some(stored.as_ref()?.saved(topic, index)?.cut.end);
         wanted.iter().map(|&(topic, index, _)| end(topic, index).unwrap_or_default()).collect()
     }
-}
 
-/// Where each partition ends in the point. If one falls short, the keeper takes a point first.
-pub(crate) async fn saved_ends(
-    service: &Arc<CatalogService>,
-    wanted: Wanted,
-) -> Result<Vec<Offset>, String> {
-    let keeper = service.metadata.image().bucket_keeper().ok_or("there is no controller")?;
-    call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await
-}
-
-pub(super) async fn serve(service: &CatalogService, wanted: &Wanted) -> Vec<Offset> {
-    let stored = &service.shared.stored;
-    let falls_short =
-        || stored.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted);
-    if falls_short() {
-        let mut rests_until = stored.rests_until.lock().await;
+    /// Where each partition ends in the point. If one falls short, this awaits `take_point` first.
+    pub(super) async fn extend_to(
+        &self,
+        wanted: &Wanted,
+        take_point: impl Future<Output = bool>,
+    ) -> Vec<Offset> {
+        let falls_short =
+            || self.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted);
         if falls_short() {
-            sleep_until(rests_until.unwrap_or_else(Instant::now)).await;
-            super::flush_here(service).await;
-            *rests_until = Some(Instant::now() + REST);
+            let mut next_point_at = self.next_point_at.lock().await;
+            if falls_short() {
+                sleep_until(next_point_at.unwrap_or_else(Instant::now)).await;
+                take_point.await;
+                *next_point_at = Some(Instant::now() + POINT_PAUSE);
+            }
         }
+        self.ends(wanted)
     }
-    stored.ends(wanted)
 }

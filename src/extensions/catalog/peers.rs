@@ -1,7 +1,8 @@
 //! Calls between nodes about restore points and the bucket.
 
-use super::ends::{self, Wanted};
-use super::{CatalogService, ties};
+use super::ends::Wanted;
+use super::service::{CatalogService, flush_here};
+use super::ties;
 use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -87,6 +88,15 @@ pub(crate) async fn prepare_removals(
         .await
 }
 
+/// Where each partition ends in the point. If one falls short, the keeper takes a point first.
+pub(crate) async fn saved_ends(
+    service: &Arc<CatalogService>,
+    wanted: Wanted,
+) -> Result<Vec<Offset>, String> {
+    let keeper = service.metadata.image().bucket_keeper().ok_or("there is no controller")?;
+    call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await
+}
+
 pub async fn serve_peer(
     service: &Arc<CatalogService>,
     request: &Payload,
@@ -142,7 +152,10 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
             };
             reply.with(&Ok(spawn::blocking("removals", prepare).await?))
         }
-        Call::SavedEnds(wanted, reply) => reply.with(&Ok(ends::serve(&service, &wanted).await)),
+        Call::SavedEnds(wanted, reply) => {
+            let ends = service.shared.stored.extend_to(&wanted, flush_here(&service)).await;
+            reply.with(&Ok(ends))
+        }
         Call::Abandon(point, reply) => {
             tiering.points().abandon(point);
             reply.with(&Ok(()))
@@ -152,7 +165,7 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {
-            reply.with(&unless(super::flush_here(&service).await, "no restore point was taken"))
+            reply.with(&unless(flush_here(&service).await, "no restore point was taken"))
         }
         Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|error| error.to_string())),
     })

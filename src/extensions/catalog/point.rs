@@ -1,11 +1,11 @@
 //! Takes restore points: decides when, reads a consistent cut of the offsets, and waits until the
 //! leaders have uploaded its records.
 
-use super::CatalogService;
 use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
 use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
+use super::service::CatalogService;
 use super::slow::{Orders, SlowTopics};
 use crate::limits::CATALOG_PAUSE_MS_MAX;
 use futures::future::{join_all, try_join_all};

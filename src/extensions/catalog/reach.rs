@@ -1,8 +1,8 @@
 //! Records that this node alone cannot use the bucket. The controller then moves its leaders of
 //! tiered partitions away. An outage of the whole bucket moves nothing.
 
-use super::CatalogService;
 use super::peers::{Call, call};
+use super::service::CatalogService;
 use purlin_metadata::state::bucket::Change;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Puts what a deletion or retention removes into the bucket first, so that it can be undone.
 
-use super::{CatalogService, prepare_removals, saved_ends};
+use super::peers::{prepare_removals, saved_ends};
+use super::service::CatalogService;
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};

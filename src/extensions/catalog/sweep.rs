@@ -1,6 +1,6 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
-use super::CatalogService;
+use super::service::{CatalogService, current_image};
 use crate::limits::CATALOG_STALE_MS;
 use purlin_backup::Error;
 use purlin_backup::tier::catalog::Catalog;
@@ -147,7 +147,7 @@ impl Sweeper {
         }
         // This check follows the listing, which therefore has no snapshot of a later keeper's
         // point.
-        let image = super::current_image(service).await?;
+        let image = current_image(service).await?;
         if point != image.state().bucket().point() || image.bucket_keeper() != Some(service.node) {
             return Ok(());
         }

@@ -2,11 +2,10 @@
 //! transaction committed to together. The logs are replicated, so they can be read after the loss
 //! of the node that makes a topic lag.
 
-use super::CatalogService;
-use super::peers::{Call, call};
+use super::service::CatalogService;
 use purlin_backup::tier::lag::Tie;
 use purlin_base::protocol::records::{BatchIter, decode_records};
-use purlin_base::types::{NodeId, Offset};
+use purlin_base::types::Offset;
 use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::record::{Record, State};
 use purlin_replication::partition::Partition;
@@ -17,9 +16,8 @@ use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The bytes that one call reads. `PAGES_MAX` limits the calls for one shard.
+/// The bytes that one call reads.
 const PAGE_BYTES: usize = 512 * 1024;
-const PAGES_MAX: usize = 1_024;
 
 /// The most distinct ties that one point reads from each node, and the most that it holds back.
 pub(super) const TIES_MAX: usize = 100_000;
@@ -72,25 +70,4 @@ pub(super) fn page(
         }
     }
     if next == offsets.start { Err(COMPACTED.into()) } else { Ok((ties, next)) }
-}
-
-/// Adds the commits among these offsets of a shard that `node` leads.
-pub(super) async fn read(
-    service: &Arc<CatalogService>,
-    node: NodeId,
-    shard: Led,
-    mut offsets: Range<Offset>,
-    ties: &mut BTreeSet<Tie>,
-) -> Result<(), String> {
-    let mut pages = 0..PAGES_MAX;
-    while offsets.start != offsets.end {
-        if pages.next().is_none() || ties.len() > TIES_MAX {
-            return Err("they are too many".to_owned());
-        }
-        let (found, next) =
-            call(service, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
-        ties.extend(found);
-        offsets.start = next;
-    }
-    Ok(())
 }

@@ -1,8 +1,8 @@
 //! Writes new versions of the catalog, and removes old ones, during one node's term as keeper.
 
-use super::CatalogService;
 use super::describe::describe;
 use super::point::{Look, Taker};
+use super::service::{CatalogService, current_image};
 use super::sweep::Sweeper;
 use crate::limits::CATALOG_STALE_MS;
 use purlin_backup::tier::catalog::{self, Catalog, Difference};
@@ -89,7 +89,7 @@ impl Writer {
         let mut taker = Taker::default();
         taker.note_stored(&known);
         // The barrier advances the log position, so new names sort after every earlier keeper's.
-        super::current_image(service).await?;
+        current_image(service).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
             bucket: bucket.clone(),

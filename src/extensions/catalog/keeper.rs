@@ -1,0 +1,146 @@
+//! The catalog's task. It updates the catalog while this node is the keeper, and passes this node's
+//! requests on to whichever node that is.
+
+use super::peers::{self, Call};
+use super::reach;
+use super::service::{CatalogService, Shared, duty, relieved};
+use super::writer::Writer;
+use crate::limits::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::{pulse, spawn};
+use purlin_tiering::limits::LOOK_MS;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+/// The pause after an update is at least this multiple of its working time.
+const CATALOG_PAUSE_FACTOR: u32 = 10;
+/// How long a failing restore point is tried again for a node that stops. Its leaderships have just
+/// moved, so the coordinators may still be loading.
+const FLUSH_RETRY_MS: u64 = 6_000;
+
+/// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
+pub async fn flush(service: &Arc<CatalogService>) {
+    let (is_taken, ()) = tokio::join!(request_point(service), service.tiering.flush());
+    if !is_taken {
+        purlin_base::warn!("stopping without a new restore point");
+    }
+    service.tiering.flush().await;
+}
+
+async fn forward_verification(service: &Arc<CatalogService>) {
+    let image = service.metadata.image();
+    if let Some(keeper) = image.bucket_keeper().filter(|_| service.tiering.bucket().is_some()) {
+        // If the call fails, the keeper's next periodic check covers it.
+        let _ = peers::call(service, keeper, Call::Verify).await;
+    }
+}
+
+/// Passes this node's requests for a restore point on to the keeper.
+async fn relay_requests(service: &Arc<CatalogService>) {
+    loop {
+        service.tiering.points().serve_requests(request_point(service)).await;
+    }
+}
+
+/// Asks the keeper for a restore point, and returns whether one was taken. It retries, because the
+/// keeper changes when a node has just stopped.
+async fn request_point(service: &Arc<CatalogService>) -> bool {
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
+        let keeper = service.metadata.image().bucket_keeper();
+        if let Some(keeper) = keeper
+            && peers::call(service, keeper, Call::Flush).await.is_ok()
+        {
+            return true;
+        }
+        sleep(Duration::from_millis(LOOK_MS / 5)).await;
+    }
+    false
+}
+
+/// Runs until the shutdown, on the data runtime.
+pub async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
+    tokio::select! {
+        () = keep(Arc::clone(&service), stop) => {}
+        () = reach::watch(&service) => {}
+        () = relay_requests(&service) => {}
+    }
+}
+
+/// Runs the catalog's updates whenever this node is the keeper.
+async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
+    loop {
+        tokio::select! {
+            () = stop.wait() => return,
+            () = pulse::sleep(Duration::from_millis(LOOK_MS)) => {}
+        }
+        let Some(settings) = duty(&service) else {
+            if service.shared.is_unverified.swap(false, Ordering::Relaxed) {
+                forward_verification(&service).await;
+            }
+            continue;
+        };
+        let own = Arc::clone(&service);
+        let mut stop = stop.clone();
+        let runtime = Handle::current();
+        // A runtime that shuts down drops this task, and so this sender, before its timers. That
+        // stops the blocking thread, which would panic on using them.
+        let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
+        // Comparing, encoding and signing a large catalog would stall a worker.
+        let serving = move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = cancelled => {}
+                    () = stop.wait() => {}
+                    () = relieved(&own, &settings) => {}
+                    () = serve(&own) => {}
+                }
+            });
+        };
+        spawn::blocking("catalog", serving).await;
+        service.shared.updates.end(None);
+        service.shared.points.end(None);
+        service.shared.removals.end(None);
+        service.shared.stored.clear();
+        service.shared.last_copies.end(None);
+    }
+}
+
+async fn serve(service: &Arc<CatalogService>) {
+    let Shared { updates, requested, done, .. } = &service.shared;
+    let mut writer = None;
+    let mut ticket = 0;
+    let mut requested = requested.subscribe();
+    let is_taking_point =
+        |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
+    while let Some(settings) = duty(service) {
+        // A point that is already under way cannot serve a newer request.
+        if !is_taking_point(&writer) {
+            ticket = *requested.borrow();
+        }
+        let is_requested = ticket > done.borrow().0;
+        updates.begin();
+        let mut busy = Duration::ZERO;
+        let update = async {
+            let writer = match &mut writer {
+                Some(writer) => writer,
+                none => none.insert(Writer::take_over(service, &settings).await?),
+            };
+            writer.update(service, is_requested, &mut busy).await
+        };
+        updates.end(update.await.err());
+        if !is_taking_point(&writer) {
+            let has_point = writer.as_ref().is_some_and(|writer| !writer.has_point_failed());
+            done.send_replace((ticket, has_point && updates.get().is_none()));
+        }
+        let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));
+        let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
+        let pause = (busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
+        let served = done.borrow().0;
+        drop(tokio::time::timeout(pause, requested.wait_for(|count| *count > served)).await);
+    }
+}

@@ -1,0 +1,135 @@
+//! The state that the keeper's task shares with the calls of other nodes and with the health check.
+
+use super::ends::StoredPoint;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::tier::TierSettings;
+use purlin_broker::handles::Handles;
+use purlin_metadata::Image;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use purlin_registry::Registry;
+use purlin_tiering::Tiering;
+use purlin_tiering::limits::LOOK_MS;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// A node's part in the catalog and the restore points. [`crate::maintain`] runs it.
+#[derive(Debug)]
+pub struct CatalogService {
+    handles: Arc<Handles>,
+    pub(super) tiering: Arc<Tiering>,
+    /// The registry is set later, because it starts after this service is made.
+    pub(super) registry: OnceLock<Arc<Registry>>,
+    pub shared: Shared,
+}
+
+impl CatalogService {
+    pub fn new(handles: Arc<Handles>, tiering: Arc<Tiering>) -> Arc<Self> {
+        Arc::new(Self { handles, tiering, registry: OnceLock::new(), shared: Shared::default() })
+    }
+
+    /// Names the registry whose schemas the catalog includes.
+    pub fn use_registry(&self, registry: &Arc<Registry>) {
+        self.registry.get_or_init(|| Arc::clone(registry));
+    }
+}
+
+impl Deref for CatalogService {
+    type Target = Handles;
+
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
+}
+
+/// What the catalog's task shares with the rest of the node.
+#[derive(Debug, Default)]
+pub struct Shared {
+    /// Whether the next update has to check the stored catalog.
+    pub(super) is_unverified: AtomicBool,
+    pub(super) stored: StoredPoint,
+    pub updates: Backlog,
+    pub points: Backlog,
+    pub removals: Backlog,
+    /// Instructions for loading the records that only an earlier snapshot still has.
+    pub last_copies: Backlog,
+    /// Why this node alone cannot use the bucket.
+    pub reach: Backlog,
+    /// How many updates were requested.
+    pub(super) requested: watch::Sender<u64>,
+    /// How many of those have ended, and whether the last succeeded.
+    pub(super) done: watch::Sender<(u64, bool)>,
+}
+
+impl Shared {
+    /// Has the keeper check the stored catalog, and replace a damaged one.
+    pub fn mark_unverified(&self) {
+        self.is_unverified.store(true, Ordering::Relaxed);
+    }
+}
+
+/// An ongoing problem: since when no attempt has succeeded, and why.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    since: Mutex<Option<(Instant, String)>>,
+}
+
+impl Backlog {
+    fn lock(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
+        self.since.lock()
+    }
+
+    pub fn get(&self) -> Option<(Duration, String)> {
+        self.lock().as_ref().map(|(since, cause)| (since.elapsed(), cause.clone()))
+    }
+
+    pub(super) fn begin(&self) {
+        self.lock().get_or_insert_with(|| (Instant::now(), "an update hangs".to_owned()));
+    }
+
+    pub(super) fn end(&self, problem: Option<String>) {
+        let mut backlog = self.lock();
+        let since = backlog.take().map_or_else(Instant::now, |(since, _)| since);
+        *backlog = problem.map(|problem| (since, problem));
+    }
+}
+
+/// Returns the tier settings if this node has to write the catalog, and `None` otherwise.
+pub(super) fn duty(service: &CatalogService) -> Option<TierSettings> {
+    let image = service.metadata.image();
+    let node = service.node;
+    (image.bucket_keeper() == Some(node) && service.tiering.bucket().is_some())
+        .then(|| image.tier_settings(node, &service.statics()))
+}
+
+/// The metadata with all that was committed before the call.
+pub(super) async fn current_image(service: &CatalogService) -> Result<Arc<Image>, String> {
+    let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+    let barrier = service.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
+    barrier.await.map(|()| service.metadata.image()).map_err(|error| error.to_string())
+}
+
+/// Updates the catalog now. Returns false if that failed, or is not this node's duty.
+pub(super) async fn flush_here(service: &CatalogService) -> bool {
+    let Some(settings) = duty(service) else { return false };
+    let Shared { requested, done, .. } = &service.shared;
+    requested.send_modify(|count| *count += 1);
+    let ticket = *requested.borrow();
+    let mut done = done.subscribe();
+    tokio::select! {
+        ended = done.wait_for(|outcome| outcome.0 >= ticket) => ended.is_ok_and(|outcome| outcome.1),
+        () = relieved(service, &settings) => false,
+    }
+}
+
+/// Waits until this node is no longer the keeper, or the bucket's URL or prefix changes.
+pub(super) async fn relieved(service: &CatalogService, settings: &TierSettings) {
+    let prefix = || service.metadata.image().bucket_prefix();
+    let before = prefix();
+    while duty(service).is_some_and(|now| now.url == settings.url) && prefix() == before {
+        sleep(Duration::from_millis(LOOK_MS)).await;
+    }
+}
