@@ -293,7 +293,7 @@ async fn run_unboxed(
     }
     match nemesis {
         Some(nemesis) => {
-            let site = nemesis.site;
+            let site = nemesis.testbed.site;
             let done = if results.is_good() { site.discard() } else { site.lay_out() };
             if let Err(error) = done {
                 progress(&format!("what the nodes stored could not be put away: {error}"));
@@ -465,7 +465,7 @@ async fn drive(
     }
     if let Some(nemesis) = nemesis {
         progress("ending all faults");
-        go_on(world, nemesis.mend().await)?;
+        go_on(world, nemesis.end_faults().await)?;
     } else {
         let seconds = options.bounds.recovery_ms_max / 1000;
         progress(&format!(
@@ -501,14 +501,14 @@ async fn drive(
         let what = format!("not every last value could be read: {error}");
         world.recorder.fault(unknown, what, true);
     }
-    if let Some(run) = state::Run::of(world) {
+    if let Some(run) = state::StateWorkload::of(world) {
         run.finish(timeout).await;
     }
-    let queues = share::Run::all(world).into_iter().map(|queue| queue.finish(timeout));
+    let queues = share::QueueWorkload::all(world).into_iter().map(|queue| queue.finish(timeout));
     futures::future::join_all(queues).await;
     world.expect_uploads().await;
     if let Some(nemesis) = nemesis {
-        go_on(world, nemesis.look_again().await)?;
+        go_on(world, nemesis.check_processes().await)?;
     }
     Ok(())
 }

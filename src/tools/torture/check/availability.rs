@@ -1,8 +1,8 @@
 //! Checks that every partition accepts writes during a minority fault, and that the health report
 //! agrees with what the clients saw.
 
+use super::results::{Anomaly, CheckResults};
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;

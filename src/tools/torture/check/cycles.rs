@@ -2,7 +2,7 @@
 
 use super::graph::{Graph, short_circles};
 use super::records::Records;
-use super::{Anomaly, CheckResults};
+use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Kind, Op, Process};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //! record is skipped.
 
 use super::records::Records;
+use super::results::{Anomaly, CheckResults};
 use super::rising::Rising;
-use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Checks the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
 
+use super::results::{Anomaly, CheckResults};
 use super::state::marks;
-use super::{Anomaly, CheckResults};
 use crate::history::Op;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Checks that each offset has one value, and each value one offset.
 
 use super::records::Records;
-use super::{Anomaly, CheckResults};
+use super::results::{Anomaly, CheckResults};
 
 pub(super) fn check(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {

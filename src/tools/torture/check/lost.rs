@@ -1,7 +1,7 @@
 //! Checks that acknowledged writes are read, and that failed writes are not.
 
 use super::records::Records;
-use super::{Anomaly, CheckResults};
+use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, Op, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Checks that records are read and stored in order, within an operation and between operations.
 
 use super::records::{Records, Versions};
-use super::{Anomaly, CheckResults};
+use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,7 @@
 //! Indexes the records of a history by their sends, outcomes, offsets and reads.
 
-use super::{Totals, injection};
+use super::injection;
+use super::results::Totals;
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

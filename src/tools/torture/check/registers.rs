@@ -6,7 +6,7 @@
 //! behind is held to less: what it shows may be old, and follows what it showed before.
 
 use super::graph::{Graph, circles};
-use super::{Anomaly, CheckResults};
+use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Checks that planned work causes no error, stall or alarm. The usual checks find lost records.
 
+use super::injection;
+use super::results::{Anomaly, CheckResults, FINDINGS_KEPT, Finding};
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, CheckResults, FINDINGS_KEPT, Finding, injection};
 use crate::history::{Action, Key, Kind, Op, Step};
 use purlin_admin_api::findings::Code;
 use purlin_base::ordered::CollectTree as _;

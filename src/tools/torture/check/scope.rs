@@ -1,6 +1,7 @@
 //! Finds the anomalies that a history could not have revealed, which are reported as unchecked.
 
-use super::{ALL, Anomaly, WATCHED};
+use super::results::Anomaly;
+use super::{ALL, WATCHED};
 use crate::history::{Action, Kind, Op, Step};
 
 /// What a history holds, as far as a check needs it.

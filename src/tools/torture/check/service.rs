@@ -2,10 +2,11 @@
 //! also names the marks, which are entries in the form of a fault that record an observation.
 
 use super::http::HTTP;
+use super::results::{Anomaly, Bounds, CheckResults, Totals};
 use super::routine::ROUTINE;
 use super::share::SHARE;
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, Bounds, CPU_WAIT, CheckResults, HEALTH, REACHED, SERVING, STATE, Totals};
+use super::{CPU_WAIT, HEALTH, REACHED, SERVING, STATE};
 use crate::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,7 +7,7 @@
 //!
 //! Starvation never excuses an anomaly that does not depend on time.
 
-use super::{CheckResults, FINDINGS_KEPT};
+use super::results::{CheckResults, FINDINGS_KEPT};
 use crate::history::{Action, Op};
 use std::ops::Range;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Replays the entries of the workload `state` into the reference model, and counts rare states.
 
 use super::events::{Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED};
-use super::{Anomaly, CheckResults, share};
+use super::results::{Anomaly, CheckResults};
+use super::share;
 use crate::history::{Action, Op};
 use crate::model::copies::CopyStart;
 use crate::model::tier::{Seek, TierRead};

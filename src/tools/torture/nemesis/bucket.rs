@@ -2,10 +2,12 @@
 //!
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
-use super::{Nemesis, Scenario, take};
+use super::Scenario;
+use crate::chance::take;
 use crate::check::REACHED;
+use crate::recorder::Recorder;
 use crate::s3::Action;
-use crate::site::access_key;
+use crate::site::{Site, access_key};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
@@ -22,9 +24,6 @@ const ACTIONS: [(&str, Action); 7] = [
     ("a flipped bit", Action::FlipBit),
 ];
 
-/// The chance that another fault comes with one of the bucket, in percent.
-const OVERLAP_CHANCE: u64 = 50;
-
 /// The state of the bucket's faults.
 #[derive(Debug, Default)]
 pub(super) struct BucketFaults {
@@ -36,15 +35,19 @@ pub(super) struct BucketFaults {
     pub(super) is_outage: bool,
 }
 
-impl Nemesis {
+impl BucketFaults {
     /// Starts a fault and describes it.
-    pub(super) fn break_bucket(&mut self) -> String {
-        let chance = &mut self.chance;
-        if self.bucket.deck.is_empty() {
-            self.bucket.deck = ACTIONS.to_vec();
+    pub(super) fn start(
+        &mut self,
+        site: &Site,
+        recorder: &Arc<Recorder>,
+        chance: &mut Seeded,
+    ) -> String {
+        if self.deck.is_empty() {
+            self.deck = ACTIONS.to_vec();
         }
-        let (name, action) = take(&mut self.bucket.deck, chance);
-        let node = chance.chance(30).then(|| take(&mut self.site.numbers(), chance));
+        let (name, action) = take(&mut self.deck, chance);
+        let node = chance.chance(30).then(|| take(&mut site.numbers(), chance));
         let percent = if chance.chance(65) { 100 } else { 30 };
         let is_download = matches!(action, Action::Truncate | Action::FlipBit);
         // Failing one kind of object stops an upload after a particular step.
@@ -52,13 +55,12 @@ impl Nemesis {
             true => take(&mut vec![".data", ".index", "/heads/"], chance),
             false => "",
         };
-        self.bucket.is_outage =
-            matches!(action, Action::Status(_)) && node.is_none() && percent == 100;
+        self.is_outage = matches!(action, Action::Status(_)) && node.is_none() && percent == 100;
 
         let key = node.map(access_key);
-        let recorder = Arc::clone(&self.recorder);
+        let recorder = Arc::clone(recorder);
         let state = Mutex::new((Seeded::new(chance.next_u64()), BTreeSet::new()));
-        let bucket = self.site.bucket.as_ref().expect("invariant: this fault needs a bucket");
+        let bucket = site.bucket.as_ref().expect("invariant: this fault needs a bucket");
         bucket.set_rule(move |request| {
             let (chance, methods) = &mut *state.lock();
             let is_hit = key.as_ref().is_none_or(|key| *key == request.access_key)
@@ -78,24 +80,18 @@ impl Nemesis {
         format!("{who}: {name} in {percent} % of the requests for {objects} objects")
     }
 
-    /// In a run with bucket faults, may start one that lasts until [`Self::heal_bucket`].
-    pub(super) fn overlap_bucket_fault(&mut self, progress: &mut impl FnMut(&str)) {
-        if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
-            let name = Scenario::Bucket.name();
-            let what = self.break_bucket();
-            self.recorder.fault(name, &what, true);
-            progress(&format!("{name}, during the next fault: {what}"));
-            self.bucket.overlapping = Some(what);
+    /// Ends the bucket fault. Requests that hung take effect now, even those of former leaders.
+    pub(super) fn heal(&mut self, site: &Site, recorder: &Recorder) {
+        if let Some(bucket) = &site.bucket {
+            bucket.set_rule(|_| Action::Serve);
+        }
+        if let Some(what) = self.overlapping.take() {
+            recorder.fault(Scenario::Bucket.name(), what, false);
         }
     }
 
-    /// Ends the bucket fault. Requests that hung take effect now, even those of former leaders.
-    pub(super) fn heal_bucket(&mut self) {
-        if let Some(bucket) = &self.site.bucket {
-            bucket.set_rule(|_| Action::Serve);
-        }
-        if let Some(what) = self.bucket.overlapping.take() {
-            self.recorder.fault(Scenario::Bucket.name(), what, false);
-        }
+    /// Notes that the current bucket fault accompanies another fault, so that healing records its end.
+    pub(super) fn set_overlapping(&mut self, what: String) {
+        self.overlapping = Some(what);
     }
 }

@@ -1,7 +1,9 @@
 //! A node is lost for good, and the cluster has to heal without an operator.
 
-use super::{FaultKind, Nemesis, SYNC_MAX};
-use crate::check::UNHEALTHY;
+use super::FaultKind;
+use super::health::{ADVICE_EVERY, Advice};
+use super::testbed::{SYNC_MAX, Testbed};
+use crate::check::{CAVEAT, UNHEALTHY};
 use crate::note::State;
 use crate::site::Error;
 use crate::workload::REPLICAS;
@@ -10,14 +12,18 @@ use purlin_base::types::NodeId;
 use purlin_client_core::cluster::PartitionInfo;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// The victim's node timeout.
 pub(super) const TIMEOUT_MS: u64 = 3_000;
 
+/// The default node timeout.
+const USUAL_TIMEOUT_MS: u64 = 900_000;
+
 /// Pause between two checks of the metadata.
 const POLL: Duration = Duration::from_millis(250);
 
-impl Nemesis {
+impl Testbed {
     /// Kills a node and deletes its data. `None` if the cluster could not survive that.
     pub(super) async fn destroy_node(&mut self) -> Result<Option<String>, Error> {
         let (nodes, who) = self.targets(FaultKind::Wipe).await;
@@ -28,7 +34,7 @@ impl Nemesis {
     pub(super) async fn set_node_timeout(&self, number: usize, ms: u64) -> Result<bool, Error> {
         let id = self.id_of(number);
         let timeout = format!("{REBALANCE_NODE_TIMEOUT_MS}={ms}");
-        self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await
+        self.run_command(&["cluster", "config", "set", &timeout, "--node", &id]).await
     }
 
     /// As [`Self::destroy_node`], for a given node that `who` describes.
@@ -40,8 +46,8 @@ impl Nemesis {
         let id = self.id_of(number);
         self.unpin_all().await;
         if !self.set_node_timeout(number, TIMEOUT_MS).await?
-            || !self.in_sync().await
-            || !self.group_outlives(number).await
+            || !self.wait_in_sync().await
+            || !self.quorum_survives_without(number).await
         {
             return Ok(None);
         }
@@ -104,5 +110,46 @@ impl Nemesis {
             // A topic may have been deleted meanwhile.
             let _ = admin.rebalance(&Order::Pin { topic: topic.clone(), pinned: false }).await;
         }
+    }
+
+    /// Starts all nodes, and keeps later faults from causing a replacement.
+    pub(super) async fn restore_node_timeouts(&mut self) -> Result<(), Error> {
+        self.heal_and_follow_advice().await?;
+        for number in self.site.numbers() {
+            self.set_node_timeout(number, USUAL_TIMEOUT_MS).await?;
+        }
+        Ok(())
+    }
+
+    /// Follows health's advice until that has removed a node.
+    pub(super) async fn remove_as_advised(&mut self, fault: &str) -> Result<(), Error> {
+        let until = Instant::now() + SYNC_MAX;
+        while !self
+            .apply_current_advice()
+            .await?
+            .iter()
+            .any(|done| matches!(done, Advice::Remove(_)))
+        {
+            if Instant::now() >= until {
+                let what = format!("health's advice removed no node after {fault}");
+                self.recorder.fault(CAVEAT, what, true);
+                break;
+            }
+            sleep(ADVICE_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Takes the node that joined last out again.
+    pub(super) async fn remove_last(&mut self) -> Result<(), Error> {
+        let Some(last) = self.site.nodes.last() else { return Ok(()) };
+        let number = last.number;
+        let data = last.data.clone();
+        self.run_forced(&["node", "remove", &self.id_of(number)]).await?;
+        // The node is killed even if its removal failed, and the others must cope.
+        self.site.kill(&[number]).await?;
+        self.site.nodes.retain(|node| node.number != number);
+        // The next node with this number must start with an empty directory.
+        Ok(std::fs::remove_dir_all(data)?)
     }
 }

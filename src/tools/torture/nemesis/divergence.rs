@@ -2,14 +2,19 @@
 //!
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
 
-use super::composed::HOLD_MIN;
-use super::{FaultKind, IO_ERROR, Nemesis, SYNC_MAX, corrupt, rollback};
-use crate::check::{REACHED, UNHEALTHY};
-use crate::disk::{Fault, On};
+use super::health::NOTICE_MAX;
+use super::testbed::{HOLD_MIN, IO_ERROR, SYNC_MAX, Testbed};
+use super::{FaultKind, corrupt, rollback};
+use crate::chance::take;
+use crate::check::REACHED;
+use crate::disk::{Fault, On, PowerDisk};
 use crate::site::Error;
-use crate::workload::state::Run;
+use crate::workload::World;
+use crate::workload::state::StateWorkload;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::{ConfigChange, Resource};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -20,42 +25,61 @@ const WRONG_SETTINGS: [&str; 3] =
 /// Delays one node's cleaner. A compaction lag would not do: the largest applies on every node.
 const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 
-/// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
-const NOTICE_MAX: Duration = Duration::from_secs(30);
+/// The index of the node whose storage, clock and settings go wrong in composed faults.
+pub(crate) fn victim_index(seed: u64, nodes: usize) -> usize {
+    usize::try_from(seed % nodes as u64).unwrap_or_default()
+}
 
-impl Nemesis {
+/// The one node whose storage, clock and settings go wrong in the scenarios of a run.
+#[derive(Debug)]
+pub(super) struct Victim {
+    /// The run's seed, which selects the node.
+    seed: u64,
+}
+
+impl Victim {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { seed }
+    }
+
+    /// The node with faulty storage, and its data directory.
+    pub(super) fn locate(&self, testbed: &Testbed) -> (usize, PathBuf) {
+        let node = &testbed.site.nodes[victim_index(self.seed, testbed.site.nodes.len())];
+        (node.number, node.data.clone())
+    }
+
     /// Damages the running victim's files.
-    pub(super) fn corrupt_live(&mut self) -> Result<String, Error> {
-        let (victim, data) = self.victim();
-        let what = match self.chance.below(3) {
-            0 => corrupt::flip_each(&data, "txnindex", &mut self.chance)?,
-            _ => corrupt::inject_any(&data, &mut self.chance)?,
+    pub(super) fn corrupt_live(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, data) = self.locate(testbed);
+        let what = match testbed.chance.below(3) {
+            0 => corrupt::flip_each(&data, "txnindex", &mut testbed.chance)?,
+            _ => corrupt::inject_any(&data, &mut testbed.chance)?,
         };
         Ok(format!("node {victim}: {what}"))
     }
 
     /// Lets the victim compact further than its peers, and then damages its oldest segments.
-    pub(super) async fn corrupt_compacted(&mut self) -> Result<String, Error> {
-        let (victim, data) = self.victim();
-        self.delay_peer_compaction(true).await;
-        sleep(self.state().expiry()).await;
-        Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut self.chance)?))
+    pub(super) async fn corrupt_compacted(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, data) = self.locate(testbed);
+        self.delay_peer_compaction(testbed, true).await;
+        sleep(state_workload(&testbed.world).expiry()).await;
+        Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut testbed.chance)?))
     }
 
     /// Sets or removes the cleaner's back-off on every node but the victim, with retries.
-    pub(super) async fn delay_peer_compaction(&self, is_delayed: bool) {
-        let (victim, _) = self.victim();
+    pub(super) async fn delay_peer_compaction(&self, testbed: &Testbed, is_delayed: bool) {
+        let (victim, _) = self.locate(testbed);
         // A cleaner notices the removal only after its pause.
-        let pause_ms = (self.state().expiry() + HOLD_MIN).as_millis();
+        let pause_ms = (state_workload(&testbed.world).expiry() + HOLD_MIN).as_millis();
         let change = [match is_delayed {
             true => ConfigChange::Set(CLEANER_BACKOFF.to_owned(), pause_ms.to_string()),
             false => ConfigChange::Delete(CLEANER_BACKOFF.to_owned()),
         }];
         let until = Instant::now() + SYNC_MAX;
-        for node in self.site.nodes.iter().filter(|node| node.number != victim) {
+        for node in testbed.site.nodes.iter().filter(|node| node.number != victim) {
             let broker = Resource::Broker(Some(NodeId(node.id)));
             while Instant::now() < until {
-                if let Some(admin) = self.admin().await
+                if let Some(admin) = testbed.admin().await
                     && admin.alter_configs(&broker, &change, false).await.is_ok()
                 {
                     break;
@@ -66,12 +90,12 @@ impl Nemesis {
     }
 
     /// Makes reads of a few of the victim's files fail.
-    pub(super) fn fail_reads(&mut self) -> Result<String, Error> {
-        let (victim, data) = self.victim();
-        let files = corrupt::uncached_files(&data, &mut self.chance)?;
-        let times = 1 << self.chance.below(6);
+    pub(super) fn fail_reads(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, data) = self.locate(testbed);
+        let files = corrupt::uncached_files(&data, &mut testbed.chance)?;
+        let times = 1 << testbed.chance.below(6);
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        if let Some(disk) = self.site.disk(victim) {
+        if let Some(disk) = testbed.site.disk(victim) {
             for path_part in names.clone() {
                 disk.inject(Fault { on: On::Read, path_part, skip: 0, times, errno: IO_ERROR });
             }
@@ -80,122 +104,185 @@ impl Nemesis {
     }
 
     /// Replaces the victim's directory with a copy from before the tombstones that have expired.
-    pub(super) async fn restore_old_copy(&mut self) -> Result<Option<String>, Error> {
-        let (victim, data) = self.victim();
-        let stop = self.copy_victim().await?;
+    pub(super) async fn restore_old_copy(
+        &self,
+        testbed: &mut Testbed,
+    ) -> Result<Option<String>, Error> {
+        let (victim, data) = self.locate(testbed);
+        let stop = self.copy_data(testbed).await?;
         // Tombstones expire only while every replica is in sync.
-        if !self.in_sync().await {
+        if !testbed.wait_in_sync().await {
             return Ok(None);
         }
-        sleep(self.state().expiry()).await;
-        self.look_for_the_fallen().await?;
-        self.site.kill(&[victim]).await?;
-        rollback::replace(&data, &self.site.copy_folder(victim))?;
+        sleep(state_workload(&testbed.world).expiry()).await;
+        testbed.restart_exited_nodes().await?;
+        testbed.site.kill(&[victim]).await?;
+        rollback::replace(&data, &testbed.site.copy_folder(victim))?;
         Ok(Some(format!("node {victim}: restored from a copy taken after a {}", stop.name())))
     }
 
     /// Leaves the victim with records that no other node has, and flips a bit in them.
-    pub(super) async fn corrupt_tail(&mut self) -> Result<String, Error> {
-        let (victim, data) = self.victim();
-        let run = self.state();
+    pub(super) async fn corrupt_tail(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, data) = self.locate(testbed);
+        let run = state_workload(&testbed.world);
         // The victim has to lead first.
         sleep(Duration::from_secs(1)).await;
-        let producer = run.connected_producer().await;
-        self.crash(&self.peers()).await?;
+        let producer = run.writer().connected_producer().await;
+        testbed.crash(&self.peers(testbed)).await?;
         if let Some(producer) = &producer {
-            run.write_blindly(producer).await;
+            run.writer().write_without_waiting(producer).await;
         }
-        self.strike(FaultKind::Stop, &[victim]).await?;
-        if let Some(node) = self.site.node(victim) {
+        testbed.signal(FaultKind::Stop, &[victim]).await?;
+        if let Some(node) = testbed.site.node(victim) {
             node.wait().await?;
         }
-        Ok(format!("node {victim}: {}", corrupt::flip_tails(&data, &mut self.chance)?))
+        Ok(format!("node {victim}: {}", corrupt::flip_tails(&data, &mut testbed.chance)?))
     }
 
     /// Deletes records while the victim is down, and then crashes the others.
-    pub(super) async fn delete_during_outage(&mut self) -> Result<String, Error> {
-        let (victim, _) = self.victim();
-        let run = self.state();
+    pub(super) async fn delete_during_outage(
+        &self,
+        testbed: &mut Testbed,
+    ) -> Result<String, Error> {
+        let (victim, _) = self.locate(testbed);
+        let run = state_workload(&testbed.world);
         // With new records, the longer logs would win the election.
-        run.pause_writers(60_000);
+        run.writer().pause_writers(60_000);
         sleep(Duration::from_secs(3)).await;
-        self.crash(&[victim]).await?;
+        testbed.crash(&[victim]).await?;
         let until = Instant::now() + NOTICE_MAX;
-        while !run.delete_records(&mut self.chance).await && Instant::now() < until {
+        while !run.operator().delete_records(&mut testbed.chance).await && Instant::now() < until {
             sleep(Duration::from_millis(200)).await;
         }
-        self.crash(&self.peers()).await?;
-        run.pause_writers(0);
+        testbed.crash(&self.peers(testbed)).await?;
+        run.writer().pause_writers(0);
         Ok(format!("node {victim} first, then all"))
     }
 
-    pub(super) fn skew_clock(&mut self) -> Result<String, Error> {
-        let (victim, _) = self.victim();
-        let sign = if self.chance.chance(70) { 1 } else { -1 };
-        let seconds = sign * (600_i64 << self.chance.below(8));
-        self.site.set_clock(victim, seconds)?;
+    pub(super) fn skew_clock(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, _) = self.locate(testbed);
+        let sign = if testbed.chance.chance(70) { 1 } else { -1 };
+        let seconds = sign * (600_i64 << testbed.chance.below(8));
+        testbed.site.set_clock(victim, seconds)?;
         Ok(format!("node {victim}: {seconds:+} s"))
     }
 
-    pub(super) async fn misconfigure(&mut self) -> Result<String, Error> {
-        let (victim, _) = self.victim();
-        let setting = super::take(&mut WRONG_SETTINGS.to_vec(), &mut self.chance);
-        self.restart_victim(Some(setting)).await?;
-        self.site.all_ready().await?;
+    pub(super) async fn misconfigure(&self, testbed: &mut Testbed) -> Result<String, Error> {
+        let (victim, _) = self.locate(testbed);
+        let setting = take(&mut WRONG_SETTINGS.to_vec(), &mut testbed.chance);
+        self.restart(testbed, Some(setting)).await?;
+        testbed.site.all_ready().await?;
         Ok(format!("node {victim}: {setting}"))
     }
 
     /// Kills the victim, which may have ended over its damaged files, and starts it with `setting`
     /// instead of the usual value.
-    pub(super) async fn restart_victim(&mut self, setting: Option<&str>) -> Result<(), Error> {
-        let (victim, _) = self.victim();
-        self.site.kill(&[victim]).await?;
-        if let Some(node) = self.site.node(victim) {
+    pub(super) async fn restart(
+        &self,
+        testbed: &mut Testbed,
+        setting: Option<&str>,
+    ) -> Result<(), Error> {
+        let (victim, _) = self.locate(testbed);
+        testbed.site.kill(&[victim]).await?;
+        if let Some(node) = testbed.site.node(victim) {
             node.override_setting(setting);
         }
-        self.launch(&[victim]).await
+        testbed.launch(&[victim]).await
     }
 
     /// In half of the cases, kills the victim while it recovers, repairs or copies its logs.
-    pub(super) async fn interrupt_victim(&mut self) -> Result<(), Error> {
-        if self.chance.chance(50) {
-            let span_ms = 250 << self.chance.below(5);
-            sleep(Duration::from_millis(self.chance.below(span_ms))).await;
-            self.restart_victim(None).await?;
-            self.recorder.fault(REACHED, "killed during a recovery or repair", true);
+    pub(super) async fn maybe_interrupt(&self, testbed: &mut Testbed) -> Result<(), Error> {
+        if testbed.chance.chance(50) {
+            let span_ms = 250 << testbed.chance.below(5);
+            sleep(Duration::from_millis(testbed.chance.below(span_ms))).await;
+            self.restart(testbed, None).await?;
+            testbed.recorder.fault(REACHED, "killed during a recovery or repair", true);
         }
         Ok(())
     }
 
     /// Restarts the victim if it has ended, and does what health advises.
-    pub(super) async fn follow_advice(&mut self) -> Result<(), Error> {
-        let (victim, _) = self.victim();
-        self.site.on_disks(&[victim], |disk| disk.lift_faults());
-        let runs = self.site.node(victim).map(|node| node.runs()).transpose()?;
+    pub(super) async fn follow_advice(&self, testbed: &mut Testbed) -> Result<(), Error> {
+        let (victim, _) = self.locate(testbed);
+        testbed.site.on_disks(&[victim], |disk| disk.lift_faults());
+        let runs = testbed.site.node(victim).map(|node| node.runs()).transpose()?;
         if runs == Some(false) {
-            self.recorder.fault(REACHED, "restarted after it exited", true);
-            self.restart_victim(None).await?;
+            testbed.recorder.fault(REACHED, "restarted after it exited", true);
+            self.restart(testbed, None).await?;
         }
-        self.obey_health().await.map(drop)
+        testbed.apply_current_advice().await.map(drop)
     }
 
-    /// Waits for a finding whose code has this word.
-    pub(super) async fn expect_finding(&self, word: &str, fault: &str) {
-        let until = Instant::now() + NOTICE_MAX;
-        while !self.findings().await.iter().any(|code| code.contains(word)) {
-            if Instant::now() >= until {
-                let what = format!("cluster health does not report {fault}");
-                return self.recorder.fault(UNHEALTHY, what, true);
-            }
-            sleep(Duration::from_secs(1)).await;
+    pub(super) fn on_disk(&self, testbed: &mut Testbed, fault: impl FnOnce(&PowerDisk)) -> String {
+        let (victim, _) = self.locate(testbed);
+        fault(testbed.site.disk(victim).expect("invariant: a run with disk faults has disks"));
+        format!("node {victim}")
+    }
+
+    /// Copies the stopped victim, and lets it run on. Returns how it was stopped.
+    pub(super) async fn copy_data(&self, testbed: &mut Testbed) -> Result<FaultKind, Error> {
+        let (victim, data) = self.locate(testbed);
+        let stop = if testbed.chance.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
+        testbed.signal(stop, &[victim]).await?;
+        if let Some(node) = testbed.site.node(victim) {
+            node.wait().await?;
         }
+        rollback::replace(&testbed.site.copy_folder(victim), &data)?;
+        testbed.launch(&[victim]).await?;
+        testbed.site.all_ready().await?;
+        Ok(stop)
     }
 
-    pub(super) fn peers(&self) -> Vec<usize> {
-        self.all_but(self.victim().0)
+    /// Copies the victim while it is paused, as a disk snapshot would: no restart follows the copy.
+    pub(super) async fn snapshot_data(&self, testbed: &mut Testbed) -> Result<(), Error> {
+        let (victim, data) = self.locate(testbed);
+        testbed.signal(FaultKind::Pause, &[victim]).await?;
+        // System calls in flight still complete.
+        sleep(Duration::from_millis(500)).await;
+        rollback::replace(&testbed.site.copy_folder(victim), &data)?;
+        testbed.site.node(victim).map_or(Ok(()), |node| node.resume())
     }
 
-    fn state(&self) -> Run {
-        Run::of(&self.world).expect("invariant: these faults need the workload `state`")
+    /// Restores a copy of the victim during an outage.
+    pub(super) async fn roll_back(&self, testbed: &mut Testbed) -> Result<Option<String>, Error> {
+        let (victim, data) = self.locate(testbed);
+        let stop = self.copy_data(testbed).await?;
+        let copy = testbed.site.copy_folder(victim);
+        sleep(testbed.plan.interval).await;
+        if !testbed.outage().await? {
+            return Ok(None);
+        }
+        rollback::replace(&data, &copy)?;
+        Ok(Some(format!("node {victim}: restored from a copy taken after a {}", stop.name())))
     }
+
+    /// Starts the nodes after an outage, interrupted `crashes` times. One may be left for later.
+    pub(super) async fn boot(&self, testbed: &mut Testbed, crashes: u64) -> Result<(), Error> {
+        let (victim, _) = self.locate(testbed);
+        let all = testbed.site.numbers();
+        for _ in 0..crashes {
+            testbed.launch(&all).await?;
+            // The crash may hit anything from log recovery to the elections a second or two later.
+            let span_ms = 50 << testbed.chance.below(6);
+            sleep(Duration::from_millis(testbed.chance.below(span_ms))).await;
+            let mut hit = all.clone();
+            hit.retain(|node| *node == victim || testbed.chance.chance(50));
+            testbed.crash(&hit).await?;
+        }
+        let late = testbed.chance.below(2 * all.len() as u64) + 1;
+        let early: Vec<usize> = all.iter().copied().filter(|node| *node as u64 != late).collect();
+        testbed.launch(&early).await?;
+        if early.len() < all.len() {
+            sleep(testbed.plan.interval).await;
+        }
+        Ok(())
+    }
+
+    pub(super) fn peers(&self, testbed: &Testbed) -> Vec<usize> {
+        testbed.all_but(self.locate(testbed).0)
+    }
+}
+
+fn state_workload(world: &Arc<World>) -> StateWorkload {
+    StateWorkload::of(world).expect("invariant: these faults need the workload `state`")
 }

@@ -1,16 +1,26 @@
 //! Runs `purlin cluster health` as an operator would, with the binary that the nodes run.
 
-use super::{Nemesis, SYNC_MAX};
-use crate::check::{HEALTH, HealthSample, REACHED};
+use super::testbed::{HOLD_MIN, SYNC_MAX, Testbed};
+use crate::check::{HEALTH, HealthSample, REACHED, SERVING, STALL_MAX, UNHEALTHY};
 use crate::note::State;
 use crate::site::Error;
-use crate::workload::patiently;
+use crate::workload::{self, retry_until};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// Pause between two runs of the command.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
+
+/// A stall is watched for this long past its bound.
+const STALL_MARGIN: Duration = Duration::from_secs(5);
+
+/// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
+pub(super) const NOTICE_MAX: Duration = Duration::from_secs(30);
+
+/// The pause between two checks of the health report's advice.
+pub(super) const ADVICE_EVERY: Duration = Duration::from_secs(3);
 
 /// The part of the JSON output that can be compared with what clients see.
 #[derive(serde::Deserialize)]
@@ -61,8 +71,8 @@ fn advice_in(message: &str, node: Option<i32>) -> Vec<Advice> {
     steps
 }
 
-impl Nemesis {
-    pub(super) async fn advice(&self) -> BTreeSet<Advice> {
+impl Testbed {
+    async fn advice(&self) -> BTreeSet<Advice> {
         let mut steps = BTreeSet::new();
         let Some(report) = self.health().await else { return steps };
         for text in report.reasons.iter().chain(&report.warnings) {
@@ -75,21 +85,22 @@ impl Nemesis {
     }
 
     /// Does what health advises now. Returns the steps that succeeded.
-    pub(super) async fn obey_health(&mut self) -> Result<Vec<Advice>, Error> {
+    pub(super) async fn apply_current_advice(&mut self) -> Result<Vec<Advice>, Error> {
         let advice = self.advice().await;
-        self.obey(advice).await
+        self.apply_advice(advice).await
     }
 
-    pub(super) async fn obey(&mut self, advice: BTreeSet<Advice>) -> Result<Vec<Advice>, Error> {
+    async fn apply_advice(&mut self, advice: BTreeSet<Advice>) -> Result<Vec<Advice>, Error> {
         let mut done = Vec::new();
         for step in advice {
             let (what, has_succeeded) = match step {
-                Advice::Verify => ("verified", self.operate(&["cluster", "verify"]).await?),
+                Advice::Verify => ("verified", self.run_command(&["cluster", "verify"]).await?),
                 // The run still needs a node that is only late.
                 Advice::Remove(id) if self.site.number_of(id).is_some() => continue,
-                Advice::Remove(id) => {
-                    ("removed a node", self.operate(&["node", "remove", &id.to_string()]).await?)
-                }
+                Advice::Remove(id) => (
+                    "removed a node",
+                    self.run_command(&["node", "remove", &id.to_string()]).await?,
+                ),
                 Advice::Restart(id) => {
                     let node = self
                         .site
@@ -111,7 +122,7 @@ impl Nemesis {
     async fn health(&self) -> Option<Report> {
         let path = self.site.health_file();
         let output = File::create(&path).ok()?;
-        self.operate_into(&["cluster", "health", "-o", "json"], output.into()).await.ok()?;
+        self.run_command_into(&["cluster", "health", "-o", "json"], output.into()).await.ok()?;
         let report: Report = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
         for finding in report.findings.iter().filter(|_| self.world.load.state.is_some()) {
             self.recorder.fault(REACHED, format!("health reported {}", finding.code), true);
@@ -126,7 +137,7 @@ impl Nemesis {
     }
 
     /// Records health reports in the history until it is cancelled.
-    pub(super) async fn sample_health(&self) {
+    async fn sample_health(&self) {
         loop {
             let requested_at = Instant::now();
             if let Some(report) = self.health().await {
@@ -148,7 +159,7 @@ impl Nemesis {
     }
 
     /// Waits for a healthy report. The error has the reasons of the last one.
-    pub(super) async fn wait_healthy(&self) -> Result<(), String> {
+    async fn wait_healthy(&self) -> Result<(), String> {
         let until = Instant::now() + SYNC_MAX;
         let query =
             || async {
@@ -162,7 +173,62 @@ impl Nemesis {
                     None => Err("no report".to_owned()),
                 }
             };
-        patiently(until, SAMPLE_EVERY, query).await.map_err(|why| format!("cluster health: {why}"))
+        retry_until(until, SAMPLE_EVERY, query)
+            .await
+            .map_err(|why| format!("cluster health: {why}"))
+    }
+
+    /// Waits until every partition accepts writes and the cluster reports itself healthy.
+    pub(super) async fn wait_settled(&self) -> Result<(), String> {
+        // Writes come first, because just after a restart the metadata can show the earlier state.
+        if !workload::write_all(&self.world, SYNC_MAX).await {
+            return Err("a partition accepts no writes".to_owned());
+        }
+        self.wait_healthy().await
+    }
+
+    /// Holds the fault while writing to every partition and sampling health, for the checker.
+    pub(super) async fn expect_service(&self, fault: &str) {
+        self.recorder.fault(SERVING, fault, true);
+        let hold = self.plan.interval.max(HOLD_MIN);
+        tokio::select! {
+            () = workload::probe(&self.world, hold, STALL_MAX + STALL_MARGIN) => {}
+            () = self.sample_health() => {}
+        }
+        self.recorder.fault(SERVING, fault, false);
+    }
+
+    /// Waits for a finding whose code has this word.
+    pub(super) async fn expect_finding(&self, word: &str, fault: &str) {
+        let until = Instant::now() + NOTICE_MAX;
+        while !self.findings().await.iter().any(|code| code.contains(word)) {
+            if Instant::now() >= until {
+                let what = format!("cluster health does not report {fault}");
+                return self.recorder.fault(UNHEALTHY, what, true);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Follows health's advice for a while.
+    pub(super) async fn follow_advice_for(&mut self, span: Duration) -> Result<(), Error> {
+        let until = Instant::now() + span;
+        while Instant::now() < until && !self.is_over() {
+            sleep(ADVICE_EVERY).await;
+            // Without a quorum the command can take long, and must not delay the late node.
+            let left = until.saturating_duration_since(Instant::now());
+            let advice = tokio::time::timeout(left, self.advice()).await.unwrap_or_default();
+            self.apply_advice(advice).await?;
+        }
+        Ok(())
+    }
+
+    /// Heals all faults, and follows the advice that remains.
+    pub(super) async fn heal_and_follow_advice(&mut self) -> Result<(), Error> {
+        self.heal_all().await?;
+        self.site.all_ready().await?;
+        sleep(ADVICE_EVERY).await;
+        self.apply_current_advice().await.map(drop)
     }
 }
 

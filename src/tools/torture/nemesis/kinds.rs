@@ -184,7 +184,7 @@ impl FaultKind {
     }
 
     /// Whether it may destroy a replica, so that all others must be in sync until that is repaired.
-    pub(super) fn is_costly(self) -> bool {
+    pub(super) fn may_destroy_replica(self) -> bool {
         matches!(self, Self::Corrupt | Self::SyncError | Self::Membership | Self::Wipe)
     }
 

@@ -1,6 +1,7 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
-use super::{Nemesis, take};
+use super::testbed::Testbed;
+use crate::chance::take;
 use crate::check::{STALL_MAX, UNHEALTHY};
 use crate::site::Error;
 use crate::workload;
@@ -101,48 +102,61 @@ pub(super) struct Cut {
     epochs: BTreeMap<String, i32>,
 }
 
-impl Nemesis {
+/// Cuts links in one pattern after another.
+#[derive(Debug, Default)]
+pub(super) struct LinkFaults {
+    /// Patterns of broken links that were not drawn yet.
+    patterns: Vec<Pattern>,
+}
+
+impl LinkFaults {
     /// Cuts the next pattern. Each is drawn once before any is repeated.
-    pub(super) async fn cut_links(&mut self) -> Result<(String, Cut), Error> {
-        let count = self.site.nodes.len();
+    pub(super) async fn cut_links(
+        &mut self,
+        testbed: &mut Testbed,
+    ) -> Result<(String, Cut), Error> {
+        let count = testbed.site.nodes.len();
         if self.patterns.is_empty() {
-            self.patterns = patterns(count, &mut self.chance);
+            self.patterns = patterns(count, &mut testbed.chance);
         }
-        let pattern = take(&mut self.patterns, &mut self.chance);
-        let majority = majority(count, &self.voters().await, &pattern);
-        let lost = self.site.nodes.iter().filter(|node| !majority.contains(&node.number));
+        let pattern = take(&mut self.patterns, &mut testbed.chance);
+        let majority = majority(count, &testbed.voters().await, &pattern);
+        let lost = testbed.site.nodes.iter().filter(|node| !majority.contains(&node.number));
         let lost: Vec<NodeId> = lost.map(|node| NodeId(node.id)).collect();
-        let keys = writable_keys(&self.world, &lost).await.unwrap_or_default();
-        let epochs = self.leader_epochs().await;
-        pattern.iter().try_for_each(|(from, to)| self.site.links.drop_packets(*from, *to))?;
+        let keys = writable_keys(&testbed.world, &lost).await.unwrap_or_default();
+        let epochs = testbed.leader_epochs().await;
+        pattern.iter().try_for_each(|(from, to)| testbed.site.links.drop_packets(*from, *to))?;
         let names: Vec<String> = pattern.iter().map(|(from, to)| format!("{from}>{to}")).collect();
         let what = format!("{}; {} patterns to go", names.join(" "), self.patterns.len());
         Ok((what, Cut { pattern, majority, keys, epochs }))
     }
+}
 
+impl Cut {
     /// Checks that writes resume, that leaders then stay, and that health names a broken link.
     /// Returns what it saw.
-    pub(super) async fn watch_links(&self, cut: Cut, fault: &str) -> String {
-        let violated =
-            |what: String| self.recorder.fault(UNHEALTHY, format!("{what} during {fault}"), true);
-        if cut.majority.is_empty() {
-            sleep(self.plan.interval).await;
+    pub(super) async fn watch(self, testbed: &Testbed, fault: &str) -> String {
+        let violated = |what: String| {
+            testbed.recorder.fault(UNHEALTHY, format!("{what} during {fault}"), true)
+        };
+        if self.majority.is_empty() {
+            sleep(testbed.plan.interval).await;
             return "no majority is connected".to_owned();
         }
         let began = Instant::now();
-        let unwritten = workload::unwritable(&self.world, &cut.keys, STALL_MAX).await;
+        let unwritten = workload::unwritable(&testbed.world, &self.keys, STALL_MAX).await;
         let resumed = began.elapsed();
         sleep(SETTLE).await;
-        let settled = self.leader_epochs().await;
-        sleep(self.plan.interval).await;
-        let later = workload::unwritable(&self.world, &cut.keys, STALL_MAX).await;
+        let settled = testbed.leader_epochs().await;
+        sleep(testbed.plan.interval).await;
+        let later = workload::unwritable(&testbed.world, &self.keys, STALL_MAX).await;
         if let Some(key) = unwritten.first().or(later.first()) {
             violated(format!("key {key} accepted no writes for {STALL_MAX:?}"));
         }
         let mut changes_max = 0;
-        for (name, epoch) in self.leader_epochs().await {
+        for (name, epoch) in testbed.leader_epochs().await {
             let since = |then: &BTreeMap<String, i32>| then.get(&name).map_or(0, |was| epoch - was);
-            let changes = since(&cut.epochs);
+            let changes = since(&self.epochs);
             let late = since(&settled);
             changes_max = changes_max.max(changes);
             // One late change may be the periodic election of preferred leaders.
@@ -153,34 +167,15 @@ impl Nemesis {
             }
         }
         let is_inside =
-            |(a, b): &(usize, usize)| cut.majority.contains(a) && cut.majority.contains(b);
-        if cut.pattern.iter().any(is_inside)
-            && !self.findings().await.contains(&"link_broken".into())
+            |(a, b): &(usize, usize)| self.majority.contains(a) && self.majority.contains(b);
+        if self.pattern.iter().any(is_inside)
+            && !testbed.findings().await.contains(&"link_broken".into())
         {
             violated("cluster health named no broken link".to_owned());
         }
-        let keys = cut.keys.len();
+        let keys = self.keys.len();
         let resumed_ms = resumed.as_millis();
         format!("{keys} keys writable after {resumed_ms} ms; at most {changes_max} leader changes")
-    }
-
-    /// The leader epoch of each main partition, by name. It is empty if no node responds.
-    async fn leader_epochs(&self) -> BTreeMap<String, i32> {
-        let mut epochs = BTreeMap::new();
-        let Some(admin) = self.admin().await else { return epochs };
-        let Ok(topics) = admin.all_topics().await else { return epochs };
-        for (name, topic) in
-            topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
-        {
-            // A node without a quorum shows old epochs.
-            for (index, one) in
-                topic.partitions.iter().enumerate().filter(|(_, p)| !p.is_read_only())
-            {
-                epochs.insert(format!("{name}-{index}"), one.leader_epoch.0);
-            }
-        }
-        epochs.retain(|_, epoch| *epoch >= 0);
-        epochs
     }
 }
 

@@ -1,6 +1,8 @@
 //! Isolates a minority of the nodes, while clients can reach both sides.
 
-use super::{FaultKind, Nemesis, take};
+use super::FaultKind;
+use super::testbed::Testbed;
+use crate::chance::take;
 use crate::check::CAVEAT;
 use crate::site::Error;
 use crate::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
@@ -22,61 +24,53 @@ pub(super) struct Isolated {
     probes: Vec<Probe>,
 }
 
-impl Nemesis {
+impl Isolated {
     /// Connects clients to the largest possible minority, and cuts it off from the other nodes.
-    pub(super) async fn isolate_minority(&mut self) -> Result<Isolated, Error> {
-        let mut majority = self.site.numbers();
+    pub(super) async fn start(testbed: &mut Testbed) -> Result<Self, Error> {
+        let mut majority = testbed.site.numbers();
         let count = (majority.len() - 1) / 2;
-        let (first, _) = self.targets(FaultKind::PartitionOne).await;
+        let (first, _) = testbed.targets(FaultKind::PartitionOne).await;
         let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
         majority.retain(|node| !nodes.contains(node));
         // Only three nodes are sure to vote, so a larger minority could hold the quorum.
-        let voters = self.voters().await;
+        let voters = testbed.voters().await;
         let mut learners = majority.clone();
         learners.retain(|node| !voters.is_empty() && !voters.contains(node));
         let mut spare =
-            if voters.len() == self.site.nodes.len() { majority.clone() } else { learners };
+            if voters.len() == testbed.site.nodes.len() { majority.clone() } else { learners };
         while nodes.len() < count && !spare.is_empty() {
-            nodes.push(take(&mut spare, &mut self.chance));
+            nodes.push(take(&mut spare, &mut testbed.chance));
         }
         majority.retain(|node| !nodes.contains(node));
 
-        let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
+        let isolated = testbed.site.nodes.iter().filter(|node| nodes.contains(&node.number));
         let addresses: Vec<Address> =
             isolated.clone().filter_map(|node| Address::parse(node.kafka()).ok()).collect();
         let ids: Vec<NodeId> = isolated.map(|node| NodeId(node.id)).collect();
-        let goal = Goal::new(&self.world, &ids).await;
+        let goal = Goal::new(&testbed.world, &ids).await;
         let mut clients = Vec::new();
         for address in &addresses {
-            match Pinned::connect(&self.world, address, &goal).await {
+            match Pinned::connect(&testbed.world, address, &goal).await {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     let what = format!("no client could start before the isolation: {error}");
-                    self.recorder.fault(CAVEAT, what, true);
+                    testbed.recorder.fault(CAVEAT, what, true);
                 }
             }
         }
-        let probes = addresses.iter().map(|one| Probe::new(&self.world, one.clone())).collect();
+        let probes = addresses.iter().map(|one| Probe::new(&testbed.world, one.clone())).collect();
         for node in &nodes {
-            majority.iter().try_for_each(|other| self.site.links.cut(*node, *other))?;
+            majority.iter().try_for_each(|other| testbed.site.links.cut(*node, *other))?;
         }
-        Ok(Isolated { nodes, addresses, goal, clients, probes })
-    }
-
-    /// The numbers of the nodes that vote. It is empty if the quorum cannot be described.
-    pub(super) async fn voters(&self) -> Vec<usize> {
-        let Some(admin) = self.admin().await else { return Vec::new() };
-        let quorum = admin.describe_quorum().await;
-        let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
-        voters.iter().filter_map(|voter| self.site.number_of(voter.id.0)).collect()
+        Ok(Self { nodes, addresses, goal, clients, probes })
     }
 
     /// Holds the isolation until all clients have found the majority, with a restart of one isolated
     /// node in half of the cases. Returns how many fetches the minority served.
-    pub(super) async fn watch_minority(&mut self, isolated: Isolated) -> Result<u64, Error> {
-        let Isolated { nodes, addresses, goal, clients, mut probes } = isolated;
-        let world = self.world.clone();
-        let restarted = nodes.first().copied().filter(|_| self.chance.chance(50));
+    pub(super) async fn watch(self, testbed: &mut Testbed) -> Result<u64, Error> {
+        let Self { nodes, addresses, goal, clients, mut probes } = self;
+        let world = testbed.world.clone();
+        let restarted = nodes.first().copied().filter(|_| testbed.chance.chance(50));
         let until = Instant::now() + ESCAPE_MAX;
         let late_clients = || {
             let until = Instant::now() + ESCAPE_MAX;
@@ -91,8 +85,8 @@ impl Nemesis {
                 late_clients().await
             });
             if let Some(node) = restarted {
-                self.site.kill(&[node]).await?;
-                self.launch(&[node]).await?;
+                testbed.site.kill(&[node]).await?;
+                testbed.launch(&[node]).await?;
                 sleep(READ_ONLY_AFTER).await;
                 late_clients().await;
             }

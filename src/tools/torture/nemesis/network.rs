@@ -1,6 +1,7 @@
 //! Injects the different forms of network partition.
 
-use super::{FaultKind, Nemesis, Who};
+use super::testbed::Testbed;
+use super::{FaultKind, Who};
 use crate::site::{Error, Links};
 use purlin_base::env::rng::Seeded;
 use std::io;
@@ -19,7 +20,7 @@ fn any(count: usize, chance: &mut Seeded) -> FaultKind {
     }
 }
 
-impl Nemesis {
+impl Testbed {
     /// Splits the network around node `one`, and describes the split. Returns `None` if it needs a
     /// leader other than the controller and finds none.
     pub(super) async fn split(

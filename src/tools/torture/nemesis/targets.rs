@@ -1,6 +1,7 @@
 //! Selects the nodes that a fault targets.
 
-use super::{FaultKind, Nemesis};
+use super::FaultKind;
+use super::testbed::Testbed;
 use crate::note::State;
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::NodeId;
@@ -50,7 +51,7 @@ fn pick(whom: &[Who], kind: FaultKind, chance: &mut Seeded) -> Who {
     free.get(index).copied().unwrap_or(Who::One)
 }
 
-impl Nemesis {
+impl Testbed {
     /// Picks running nodes for the fault. Returns their numbers and a description.
     pub(super) async fn targets(&mut self, kind: FaultKind) -> (Vec<usize>, &'static str) {
         let who = pick(&self.plan.whom, kind, &mut self.chance);

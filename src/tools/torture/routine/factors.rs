@@ -4,7 +4,7 @@
 use super::{HEALTHY_MAX, Halt, LOOK_EVERY, Operator};
 use crate::check::routine::Event;
 use crate::workload::pairs::PairPartition;
-use crate::workload::{REPLICAS, patiently};
+use crate::workload::{REPLICAS, retry_until};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -62,7 +62,7 @@ impl Operator<'_> {
     /// Raises the factors of the topics that have no pair. `--all` would choose one for every topic.
     pub(super) async fn raise_other_factors(&mut self) -> Result<(), Halt> {
         let until = Instant::now() + HEALTHY_MAX;
-        let topics = patiently(until, LOOK_EVERY, || self.world.other_topics()).await;
+        let topics = retry_until(until, LOOK_EVERY, || self.world.other_topics()).await;
         for topic in topics.map_err(|error| Halt::Unhealthy(error.to_string()))? {
             self.command(&format!("topic alter {topic} --replication-factor {REPLICAS}")).await?;
         }

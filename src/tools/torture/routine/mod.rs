@@ -22,7 +22,7 @@ use super::history::{Key, Op};
 use super::site::{Error, Site};
 use super::workload::applications::{Applications, leader_acks_keys};
 use super::workload::state::Tools;
-use super::workload::{World, patiently};
+use super::workload::{World, retry_until};
 use promises::Promises;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::shutdown::Shutdown;
@@ -340,7 +340,7 @@ impl<'a> Operator<'a> {
 
     async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Halt> {
         let until = Instant::now() + HEALTHY_MAX;
-        let replicas = patiently(until, LOOK_EVERY, || self.world.pair_replicas()).await;
+        let replicas = retry_until(until, LOOK_EVERY, || self.world.pair_replicas()).await;
         replicas.map_err(|error| Halt::Unhealthy(error.to_string()))
     }
 

@@ -4,8 +4,9 @@
 //! producer, and one group reads both. Two more producers write to the topics of `pairs`.
 
 use super::idempotent::{outcome, request};
+use super::options::RETRY_BACKOFF;
 use super::pairs::Acks;
-use super::{REST, World, groups};
+use super::{World, groups};
 use crate::check::CAVEAT;
 use crate::check::routine::Event;
 use crate::history::{Action, Key, Kind, LogOffset, Process, Step, Value};
@@ -141,7 +142,7 @@ async fn live(world: Arc<World>, role: Role, stop: Shutdown) {
     while !stop.has_begun() {
         if let Err(error) = work(&world, role, &stop).await {
             role.met(&world, &error);
-            sleep(REST).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -253,7 +254,7 @@ impl Writer {
                 world.recorder.note(*process, Kind::Info, invoked, Some(text));
                 // These records may yet be stored, behind later ones.
                 *process = world.new_process();
-                sleep(REST).await;
+                sleep(RETRY_BACKOFF).await;
                 if let Self::Once(sender) = self {
                     let (topic, _) = world.place(key);
                     // If this fails, so does the next write.

@@ -3,7 +3,8 @@
 //! The other topics cannot show that: retention stops at their first segment that is not due.
 
 use super::idempotent::send_request;
-use super::{REST, World, patiently};
+use super::options::RETRY_BACKOFF;
+use super::{World, retry_until};
 use crate::check::{EXPIRED, UNHEALTHY};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
@@ -41,7 +42,7 @@ impl Canary {
         let topic = format!("{}-canary-{}", world.name, world.recorder.elapsed_ms());
         let mut configs = vec![("segment.ms", "1000"), ("message.timestamp.type", timestamp_type)];
         configs.extend(retention_ms.map(|value| ("retention.ms", value)));
-        let admin = Admin::new(world.patient_cluster().await?);
+        let admin = Admin::new(world.setup_cluster().await?);
         world.create(&admin, topic.clone(), PARTITIONS.unsigned_abs(), &configs).await?;
         Ok(Self { topic })
     }
@@ -50,7 +51,9 @@ impl Canary {
     pub(crate) async fn write(&self, world: &World) {
         let until = Instant::now() + RETRY_MAX;
         for partition in 0..PARTITIONS {
-            if let Err(error) = patiently(until, REST, || self.write_to(world, partition)).await {
+            if let Err(error) =
+                retry_until(until, RETRY_BACKOFF, || self.write_to(world, partition)).await
+            {
                 let what = format!("{}-{partition} accepts no writes: {error}", self.topic);
                 return world.recorder.fault(UNHEALTHY, what, true);
             }
@@ -68,7 +71,8 @@ impl Canary {
     /// Reports a log start that has moved.
     pub(crate) async fn check(&self, world: &World, fault: &str) {
         let until = Instant::now() + RETRY_MAX;
-        let (mark, what) = match patiently(until, REST, || self.has_expired(world)).await {
+        let (mark, what) = match retry_until(until, RETRY_BACKOFF, || self.has_expired(world)).await
+        {
             Ok(false) => return,
             Ok(true) => (EXPIRED, "its records expired".to_owned()),
             Err(error) => (UNHEALTHY, error.to_string()),

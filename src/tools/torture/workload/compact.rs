@@ -1,7 +1,8 @@
 //! Writes the same few record keys again and again into a compacted topic, some for a while, then others,
 //! so that last values get compacted too. Each key is a register: in the end its last value must be there.
 
-use super::{REST, Workload, World, producer_options};
+use super::options::{RETRY_BACKOFF, producer_options};
+use super::{Workload, World};
 use crate::history::{Action, Kind, Process, Register};
 use bytes::Bytes;
 use purlin_client_core::{Producer, ProducerRecord};
@@ -33,7 +34,7 @@ pub(super) async fn live(world: Arc<World>) {
     let begun = Instant::now();
     while !world.is_over() {
         let Ok(cluster) = world.cluster("torture-compact").await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         let Ok(producer) = Producer::start(cluster, producer_options(8_000)).await else {

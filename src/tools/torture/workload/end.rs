@@ -1,8 +1,9 @@
 //! The final phase of a run, which writes to every partition and reads every record back.
 
 use super::driver::Sender;
+use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
 use super::queue::{consumer_options, send, take};
-use super::{REST, Workload, World, compact, metadata, patiently, producer_options, state, topics};
+use super::{Workload, World, compact, metadata, retry_until, state, topics};
 use crate::history::{Action, Assign, Key, Kind, Process, Step};
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
 use purlin_client_core::{Consumer, Error, Producer, StartAt};
@@ -22,8 +23,8 @@ pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
     let until = Instant::now() + timeout;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
     let beside = async {
-        match state::Run::of(world) {
-            Some(run) => run.write_everywhere(until).await,
+        match state::StateWorkload::of(world) {
+            Some(run) => run.writer().write_everywhere(until).await,
             None => true,
         }
     };
@@ -36,9 +37,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     for attempt in (key.0 as usize..).take_while(|_| Instant::now() < until) {
         let process = world.new_process();
         let sender = match world.cluster_via(attempt, "torture-end").await {
-            Ok(cluster) => {
-                Producer::start(cluster, producer_options(super::CLIENT_TIMEOUT_MS)).await
-            }
+            Ok(cluster) => Producer::start(cluster, producer_options(CLIENT_TIMEOUT_MS)).await,
             Err(error) => Err(error),
         };
         let value = world.next_value(key);
@@ -53,7 +52,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
                 world.recorder.note(process, Kind::Fail, action, Some(error.to_string()));
             }
         }
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
     false
 }
@@ -64,7 +63,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
 /// # Errors
 /// When that cannot be done.
 pub(crate) async fn read_all(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
-    patiently(Instant::now() + timeout, REST, || read_all_once(world)).await
+    retry_until(Instant::now() + timeout, RETRY_BACKOFF, || read_all_once(world)).await
 }
 
 async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
@@ -140,11 +139,16 @@ async fn read_some(
 pub(crate) async fn last_values(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
     let process = world.new_process();
     if world.load.workloads.contains(&Workload::Compact) {
-        patiently(Instant::now() + timeout, REST, || read_compacted(world, process)).await?;
+        retry_until(Instant::now() + timeout, RETRY_BACKOFF, || read_compacted(world, process))
+            .await?;
     }
     if world.load.workloads.contains(&Workload::Metadata) {
-        patiently(Instant::now() + timeout, REST, || metadata::read_back(world, process)).await?;
-        patiently(Instant::now() + timeout, REST, || topics::read_back(world, process)).await?;
+        retry_until(Instant::now() + timeout, RETRY_BACKOFF, || {
+            metadata::read_back(world, process)
+        })
+        .await?;
+        retry_until(Instant::now() + timeout, RETRY_BACKOFF, || topics::read_back(world, process))
+            .await?;
     }
     Ok(())
 }

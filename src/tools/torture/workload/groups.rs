@@ -1,8 +1,10 @@
 //! Members of one group: they read, commit what they read, stall, leave, crash and come back.
 
 use super::applications::Role;
+use super::options::RETRY_BACKOFF;
 use super::queue::take;
-use super::{REST, Workload, World, by_key, zombie};
+use super::world::by_key;
+use super::{Workload, World, zombie};
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_client_core::group::{Membership, Next};
@@ -40,7 +42,7 @@ pub(super) async fn live(world: Arc<World>) {
             }
             Err(error) => {
                 world.recorder.note(process, Kind::Info, action, Some(error.to_string()));
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     }

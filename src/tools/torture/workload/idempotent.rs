@@ -2,7 +2,8 @@
 //! recognize them by producer and sequence, and must not store them twice. Some batches skip
 //! sequence numbers: those must be rejected, and must never be read.
 
-use super::{REST, Workload, World};
+use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
+use super::{Workload, World};
 use crate::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -12,8 +13,8 @@ use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::protocol::messages::produce::{ProduceRequest, ProduceResponse};
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
-use purlin_client_core::requests::check;
-use purlin_client_core::{Cluster, Error, requests};
+use purlin_client_core::requests::{self, check};
+use purlin_client_core::{Cluster, Error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +83,7 @@ pub(super) async fn live(world: Arc<World>) {
         match Client::start(world.clone(), process).await {
             Ok(client) => client.live().await,
             // The producer did not start, so there is nothing to record.
-            Err(_) => tokio::time::sleep(REST).await,
+            Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
         }
     }
 }
@@ -183,7 +184,7 @@ impl Client {
                         self.note(kind, sends(None), Some("never stored in time".to_owned()));
                         return false;
                     }
-                    tokio::time::sleep(REST).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 Fate::Refused(code) => {
                     is_nowhere &= is_left_out(code);
@@ -264,7 +265,7 @@ pub(super) async fn send_request(
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
-    requests::produce(topic, id, partition, batch, super::CLIENT_TIMEOUT_MS as i32)
+    requests::produce(topic, id, partition, batch, CLIENT_TIMEOUT_MS as i32)
 }
 
 /// The error code and the base offset in the response to a [`request`].

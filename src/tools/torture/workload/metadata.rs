@@ -6,7 +6,8 @@
 //! are there, or none.
 
 use super::end::LEARN_MAX;
-use super::{REST, Workload, World};
+use super::options::RETRY_BACKOFF;
+use super::{Workload, World};
 use crate::history::{Action, Kind, Process, Register};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
@@ -14,7 +15,7 @@ use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::requests::{TOPIC_RESOURCE, check, describe_configs};
 use purlin_client_core::{Cluster, Error};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A setting that takes any large number and changes nothing for a run.
@@ -29,29 +30,6 @@ const TORN: u64 = 1 << 40;
 /// Added to each value, so that the retention is too long to delete anything.
 const BASE: u64 = 1_000_000_000_000;
 
-/// Lets `query_settled` pause the writer.
-#[derive(Debug, Default)]
-pub(super) struct Turns {
-    rests: AtomicBool,
-    writes: AtomicBool,
-    /// The last value that was acknowledged.
-    acknowledged: AtomicU64,
-}
-
-impl Turns {
-    /// Whether the writer may write. If so, it must call `end` afterwards.
-    fn begin(&self) -> bool {
-        self.writes.store(true, Ordering::SeqCst);
-        let may_write = !self.rests.load(Ordering::SeqCst);
-        self.writes.store(may_write, Ordering::SeqCst);
-        may_write
-    }
-
-    fn end(&self) {
-        self.writes.store(false, Ordering::SeqCst);
-    }
-}
-
 fn register(node: Option<i32>) -> Register {
     Register { name: SETTING.to_owned(), node }
 }
@@ -63,13 +41,13 @@ pub(super) async fn write(world: Arc<World>) {
     let mut value = 0;
     while !world.is_over() {
         let Ok(admin) = world.admin("torture-settings").await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         let mut error = None;
         while error.is_none() && !world.is_over() {
-            if !world.turns.begin() {
-                tokio::time::sleep(REST).await;
+            if !world.write_gate.begin() {
+                tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             }
             value += 1;
@@ -84,10 +62,10 @@ pub(super) async fn write(world: Arc<World>) {
             error = result.err().map(|error| error.to_string());
             if error.is_none() {
                 world.worked(Workload::Metadata);
-                world.turns.acknowledged.store(value, Ordering::SeqCst);
+                world.write_gate.acknowledged.store(value, Ordering::SeqCst);
             }
             world.recorder.end(process, action, error.clone());
-            world.turns.end();
+            world.write_gate.end();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -98,7 +76,7 @@ pub(super) async fn read(world: Arc<World>) {
     let process = world.new_process();
     while !world.is_over() {
         let Ok(cluster) = world.cluster("torture-settings").await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         for node in cluster.snapshot().brokers.into_keys() {
@@ -116,13 +94,13 @@ pub(crate) async fn query_settled(world: &World) {
         return;
     }
     let until = Instant::now() + LEARN_MAX;
-    world.turns.rests.store(true, Ordering::SeqCst);
-    while world.turns.writes.load(Ordering::SeqCst) && Instant::now() < until {
+    world.write_gate.is_paused.store(true, Ordering::SeqCst);
+    while world.write_gate.is_writing.load(Ordering::SeqCst) && Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // A node that does not answer now is asked again in the end.
     let _ = read_back(world, world.new_process()).await;
-    world.turns.rests.store(false, Ordering::SeqCst);
+    world.write_gate.is_paused.store(false, Ordering::SeqCst);
 }
 
 /// Asks every node, once it has had time to learn what the others know.
@@ -132,7 +110,8 @@ pub(crate) async fn query_settled(world: &World) {
 pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Error> {
     let cluster = world.cluster("torture-end").await?;
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
-    let mut most = Some(world.turns.acknowledged.load(Ordering::SeqCst)).filter(|most| *most > 0);
+    let mut most =
+        Some(world.write_gate.acknowledged.load(Ordering::SeqCst)).filter(|most| *most > 0);
     for node in &nodes {
         most = most.max(query(world, &cluster, *node).await?);
     }
@@ -140,7 +119,7 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
     for node in nodes {
         let mut value = query(world, &cluster, node).await?;
         while value < most && Instant::now() < until {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             value = query(world, &cluster, node).await?;
         }
         world.recorder.read(process, register(None), value);

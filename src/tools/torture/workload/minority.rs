@@ -5,8 +5,9 @@
 //! have to find the majority.
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
+use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
 use super::queue::{consumer_options, send, take, value_of};
-use super::{CLIENT_TIMEOUT_MS, REST, World, patiently, producer_options};
+use super::{World, retry_until};
 use crate::check::{RESET, STRANDED};
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::limits;
@@ -127,7 +128,7 @@ impl Pinned {
                 if Instant::now() >= until {
                     return Some(key);
                 }
-                sleep(REST).await;
+                sleep(RETRY_BACKOFF).await;
             }
             None
         };
@@ -161,7 +162,7 @@ impl Pinned {
 
 /// Starts a client on a node that is already isolated, as an application would: until it works.
 pub(crate) async fn join_late(world: &World, address: &Address, goal: &Goal, until: Instant) {
-    match patiently(until, REST, || Pinned::connect(world, address, goal)).await {
+    match retry_until(until, RETRY_BACKOFF, || Pinned::connect(world, address, goal)).await {
         Ok(client) => client.escape(world, until).await,
         Err(error) => {
             let what = format!("no client could start at the isolated node {address}: {error}");
@@ -193,7 +194,7 @@ async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) 
         note_poll(world, process, Kind::Ok, seen.clone(), error.map(|error| error.to_string()));
     }
     if has_failed {
-        sleep(REST).await;
+        sleep(RETRY_BACKOFF).await;
     }
     seen
 }

@@ -5,6 +5,7 @@
 //!
 //! | where | what |
 //! |---|---|
+//! | `world`, `options` | what all workloads share: names, keys, connections and timeouts |
 //! | `queue` | records are sent and read, by readers that choose their partitions |
 //! | `idempotent` | batches are sent again that were stored before |
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
@@ -39,6 +40,7 @@ pub(super) mod http;
 mod idempotent;
 mod metadata;
 pub(super) mod minority;
+mod options;
 pub(super) mod pairs;
 mod pipelined;
 mod probe;
@@ -49,128 +51,27 @@ pub(super) mod tier;
 mod topics;
 mod txn;
 mod watch;
+mod world;
+mod write_gate;
 mod zombie;
 
 pub(super) use end::{last_values, read_all, write_all};
 pub(super) use metadata::query_settled;
+pub(super) use options::retry_until;
 pub(super) use probe::{probe, unwritable};
+pub use world::Workload;
+pub(super) use world::{Load, REPLICAS, World};
 
-use super::check::routine::{Event, ROUTINE};
-use super::history::{Key, Process, Value};
 use crate::recorder::Recorder;
-use purlin_base::env::rng::{self, Seeded};
+use options::KEEPS_ALL;
 use purlin_base::env::spawn;
-use purlin_base::env::sync::Mutex;
-use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use purlin_base::types::NodeId;
 use purlin_base::types::version::Feature;
-use purlin_client_core::admin::NewTopic;
-use purlin_client_core::{
-    Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security,
-};
-use std::collections::BTreeMap;
+use purlin_client_core::{Address, Admin, Error, Security};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
-
-/// How long a client may look for a broker, or wait for a response: much less than a fault lasts.
-const CLIENT_TIMEOUT_MS: u64 = 3_000;
-
-/// The pause before the next attempt after an error.
-const REST: Duration = Duration::from_millis(100);
-
-/// Settings of topics whose records are all read back in the end, whatever the defaults of the cluster are.
-const KEEPS_ALL: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-
-/// The replicas of each partition, if there are enough brokers.
-pub(super) const REPLICAS: usize = 3;
-
-/// A kind of load.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Workload {
-    /// Records are sent and read by readers that choose their partitions
-    Queue,
-    /// Batches are sent again that were stored before
-    Idempotent,
-    /// Members of groups read and commit, crash and come back
-    Groups,
-    /// The last value of each key of a compacted topic
-    Compact,
-    /// Settings are written, topics made and deleted, and every node is asked
-    Metadata,
-}
-
-impl Workload {
-    /// All of them.
-    pub const ALL: [Self; 5] =
-        [Self::Queue, Self::Idempotent, Self::Groups, Self::Compact, Self::Metadata];
-}
-
-/// The workloads of a run, and their rates and sizes.
-#[derive(Debug, Clone)]
-pub(super) struct Load {
-    pub(super) workloads: Vec<Workload>,
-    /// Whether the workload `txn` runs beside those.
-    pub(super) has_txn: bool,
-    /// Whether the workload `pipelined` runs too.
-    pub(super) has_pipelined: bool,
-    /// Whether this is a routine run, whose topics keep their defaults.
-    pub(super) is_routine: bool,
-    /// Whether one topic has the default replication factor, which follows the cluster's size.
-    pub(super) has_unchosen_factor: bool,
-    /// Whether a fault damages the node that was in sync last.
-    pub(super) corrupts_last_replica: bool,
-    /// Set if the workload `state` runs too.
-    pub(super) state: Option<Arc<state::State>>,
-    /// Set if the workload `share` runs too.
-    pub(super) share: Option<Arc<share::Share>>,
-    /// Set if the nodes have an HTTP port.
-    pub(super) http: Option<Arc<http::Http>>,
-    /// Set if topics are tiered.
-    pub(super) tiering: Option<tier::Tiering>,
-    /// Records a second, all senders together.
-    pub(super) rate: u64,
-    /// Processes that send and read.
-    pub(super) clients: u32,
-    /// Whether those processes use librdkafka, in builds that have it.
-    pub(super) librdkafka: bool,
-    pub(super) topics: u32,
-    pub(super) partitions: u32,
-    /// The replicas of each partition. The default is the number of brokers, up to three.
-    pub(super) replicas: Option<i16>,
-}
-
-/// What all processes of a run share.
-#[derive(Debug)]
-pub(super) struct World {
-    pub(super) recorder: Arc<Recorder>,
-    pub(super) bootstrap: Vec<Address>,
-    security: Mutex<Security>,
-    pub(super) load: Load,
-    /// The prefix of this run's topic and group names.
-    name: String,
-    seed: u64,
-    /// The next value of each key.
-    values: Vec<AtomicU64>,
-    /// Pauses the writer of the workload `metadata` while every node is checked.
-    turns: metadata::Turns,
-    /// The progress of the workload `metadata` in creating topics, and below in deleting them.
-    topics_made: AtomicU64,
-    topics_deleted: AtomicU64,
-    processes: AtomicU32,
-    /// By workload: whether anything of it succeeded.
-    worked: [AtomicBool; Workload::ALL.len()],
-    /// Whether a transaction of the workload `txn` committed.
-    has_committed: AtomicBool,
-    /// Whether a burst of the workload `pipelined` was acknowledged.
-    has_delivered_burst: AtomicBool,
-    /// Why the workload `txn` was left out.
-    pub(super) txn_refusal: Option<Error>,
-    stopped: AtomicBool,
-}
 
 impl World {
     /// Creates the topics. Workloads that the brokers do not support are dropped from
@@ -182,26 +83,8 @@ impl World {
         seed: u64,
         recorder: Arc<Recorder>,
     ) -> Result<Arc<Self>, Error> {
-        let mut world = Self {
-            recorder,
-            bootstrap,
-            security: Mutex::new(security),
-            name: format!("torture-{seed}-{:x}", rng::positive_i32()),
-            load,
-            seed,
-            values: Vec::new(),
-            turns: metadata::Turns::default(),
-            topics_made: AtomicU64::new(0),
-            topics_deleted: AtomicU64::new(0),
-            processes: AtomicU32::new(0),
-            worked: Default::default(),
-            has_committed: AtomicBool::new(false),
-            has_delivered_burst: AtomicBool::new(false),
-            txn_refusal: None,
-            stopped: AtomicBool::new(false),
-        };
-        world.values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
-        let cluster = world.patient_cluster().await?;
+        let mut world = Self::new(bootstrap, security, load, seed, recorder);
+        let cluster = world.setup_cluster().await?;
         let brokers: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
         let replicas = i16::try_from(brokers.len().min(REPLICAS)).unwrap_or(1);
         world.load.replicas.get_or_insert(replicas);
@@ -225,10 +108,10 @@ impl World {
             world.load.has_txn = world.txn_refusal.is_none();
         }
         let world = Arc::new(world);
-        if let Some(run) = state::Run::of(&world) {
+        if let Some(run) = state::StateWorkload::of(&world) {
             run.create_topics().await?;
         }
-        for queue in share::Run::all(&world) {
+        for queue in share::QueueWorkload::all(&world) {
             queue.create().await?;
         }
         Ok(world)
@@ -264,224 +147,6 @@ impl World {
             self.create(admin, self.settings_topic(), 1, &[]).await?;
         }
         Ok(())
-    }
-
-    /// The security settings for a client that starts now.
-    fn security(&self) -> Security {
-        self.security.lock().clone()
-    }
-
-    pub(super) fn set_security(&self, security: Security) {
-        self.load.http.iter().for_each(|http| http.client.trust(&security));
-        *self.security.lock() = security;
-    }
-
-    /// Records something for the checker of a routine run.
-    pub(super) fn observe(&self, event: &Event) {
-        self.recorder.event(ROUTINE, event);
-    }
-
-    /// The selected workloads that this cluster supports.
-    pub(super) fn workloads(&self) -> &[Workload] {
-        &self.load.workloads
-    }
-
-    /// The names of all workloads that run, for people.
-    pub(super) fn workload_names(&self) -> Vec<String> {
-        let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
-        let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
-        let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
-        let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
-        let names = names.chain(self.load.http.is_some().then(|| "Http".to_owned()));
-        let names = names.chain(self.load.is_routine.then(|| "Applications".to_owned()));
-        names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
-    }
-
-    /// Describes the main topics, for the report.
-    pub(super) fn layout(&self) -> String {
-        let Load { topics, partitions, .. } = self.load;
-        let replicas = self.load.replicas.unwrap_or_default();
-        let others = match self.pair_topics().len() {
-            0 => String::new(),
-            count => format!(", and {count} with other replication factors and minimum ISRs"),
-        };
-        format!("{topics} topics of {partitions} partitions with {replicas} replicas each{others}")
-    }
-
-    /// Whether there are enough replicas for a minimum ISR of two to survive the loss of one.
-    fn can_spare_one(&self) -> bool {
-        self.load.replicas.is_some_and(|replicas| replicas >= 3)
-    }
-
-    /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
-    /// acknowledged depends on the node that fails first, as long as it returns with its disk.
-    fn min_isr(&self, topic: u32) -> usize {
-        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
-            2
-        } else {
-            1
-        }
-    }
-
-    async fn create(
-        &self,
-        admin: &Admin,
-        name: String,
-        partitions: u32,
-        configs: &[(&str, &str)],
-    ) -> Result<(), Error> {
-        let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let topic = NewTopic {
-            name,
-            partitions: i32::try_from(partitions).ok(),
-            replication_factor: self.load.replicas,
-            configs: configs.collect(),
-        };
-        admin.create_topic(&topic, false).await.map(drop)
-    }
-
-    /// Takes note that something of a workload succeeded.
-    fn worked(&self, workload: Workload) {
-        self.worked[workload as usize].store(true, Ordering::Relaxed);
-    }
-
-    /// What the names of all topics of this run begin with.
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// Removes what this run has made, as far as that can be done.
-    pub(super) async fn delete_topics(&self) {
-        let Ok(admin) = self.admin("torture").await else { return };
-        let Ok(topics) = admin.all_topics().await else { return };
-        for name in topics.topics.keys().filter(|name| name.starts_with(&self.name)) {
-            // They are left behind where nobody may delete topics.
-            let _ = admin.delete_topic(name).await;
-        }
-        let _ = admin.delete_group(&self.group()).await;
-        if self.load.has_txn {
-            let _ = admin.delete_group(&self.txn_group()).await;
-        }
-    }
-
-    /// A client of its own, with connections of its own.
-    pub(super) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
-        self.cluster_via(0, client_id).await
-    }
-
-    pub(super) async fn admin(&self, client_id: &str) -> Result<Admin, Error> {
-        self.cluster(client_id).await.map(Admin::new)
-    }
-
-    /// A client with a long request timeout, for the setup, where a timeout would end the run and
-    /// only means a slow machine.
-    async fn patient_cluster(&self) -> Result<Arc<Cluster>, Error> {
-        let usual = cluster_options(self.bootstrap.clone(), "torture");
-        let options = ClusterOptions { request_timeout_ms: 10 * CLIENT_TIMEOUT_MS, ..usual };
-        Cluster::connect_with(options, self.security()).await
-    }
-
-    /// As [`Self::cluster`], starting at another address of the bootstrap list.
-    async fn cluster_via(&self, first: usize, client_id: &str) -> Result<Arc<Cluster>, Error> {
-        let mut bootstrap = self.bootstrap.clone();
-        bootstrap.rotate_left(first % self.bootstrap.len().max(1));
-        self.connect(bootstrap, client_id).await
-    }
-
-    async fn connect(
-        &self,
-        bootstrap: Vec<Address>,
-        client_id: &str,
-    ) -> Result<Arc<Cluster>, Error> {
-        let options = cluster_options(bootstrap, client_id);
-        Cluster::connect_with(options, self.security()).await
-    }
-
-    fn topic(&self, number: u32) -> String {
-        format!("{}-{number}", self.name)
-    }
-
-    fn compact_topic(&self) -> String {
-        format!("{}-compact", self.name)
-    }
-
-    fn growing_topic(&self) -> String {
-        format!("{}-growing", self.name)
-    }
-
-    fn settings_topic(&self) -> String {
-        format!("{}-settings", self.name)
-    }
-
-    fn group(&self) -> String {
-        format!("{}-group", self.name)
-    }
-
-    fn txn_group(&self) -> String {
-        format!("{}-txn-group", self.name)
-    }
-
-    pub(super) fn topics(&self) -> Vec<String> {
-        (0..self.load.topics).map(|number| self.topic(number)).collect()
-    }
-
-    /// The names of the main topics and of [`Self::pair_topics`].
-    fn all_topics(&self) -> Vec<String> {
-        self.topics()
-            .into_iter()
-            .chain(self.pair_topics().into_iter().map(|(name, _)| name))
-            .collect()
-    }
-
-    /// The keys of [`Self::all_topics`].
-    fn all_keys(&self) -> Vec<Key> {
-        self.keys()
-            .into_iter()
-            .chain(self.pair_partitions().iter().map(|partition| partition.key))
-            .collect()
-    }
-
-    /// The keys of [`Self::topics`].
-    pub(super) fn keys(&self) -> Vec<Key> {
-        (0..self.load.topics * self.load.partitions).map(Key).collect()
-    }
-
-    /// The topic and partition of a key.
-    pub(super) fn place(&self, key: Key) -> (String, i32) {
-        let partition = i32::try_from(key.0 % self.load.partitions);
-        (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
-    }
-
-    /// The key of a partition; none if it is of another workload.
-    pub(super) fn key(&self, topic: &str, partition: i32) -> Option<Key> {
-        let number: u32 = topic.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()?;
-        Some(Key(number * self.load.partitions + u32::try_from(partition).ok()?))
-    }
-
-    /// A value that nobody has sent to the key.
-    fn next_value(&self, key: Key) -> Value {
-        let counter = usize::try_from(key.0).ok().and_then(|at| self.values.get(at));
-        counter.map_or(0, |counter| counter.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Allocates an unused process number.
-    fn new_process(&self) -> Process {
-        Process::Client(self.processes.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// A random generator for this process, derived from the run's seed.
-    fn chance(&self, process: Process) -> Seeded {
-        let Process::Client(number) = process else { return Seeded::new(self.seed) };
-        Seeded::new(self.seed.wrapping_add(u64::from(number).wrapping_mul(0x9e37_79b9)))
-    }
-
-    /// Tells every process to come to its end.
-    pub(super) fn stop(&self) {
-        self.stopped.store(true, Ordering::Relaxed);
-    }
-
-    fn is_over(&self) -> bool {
-        self.stopped.load(Ordering::Relaxed)
     }
 
     /// Records who leads, until [`Self::stop`]. Only Purlin's metadata names the real controller.
@@ -536,46 +201,11 @@ impl World {
         for slot in (0..txn::SLOTS).filter(|_| self.load.has_txn) {
             running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
         }
-        running.extend(state::Run::of(self).iter().flat_map(state::Run::start));
-        running.extend(share::Run::all(self).iter().flat_map(share::Run::start));
+        running.extend(state::StateWorkload::of(self).iter().flat_map(state::StateWorkload::start));
+        running
+            .extend(share::QueueWorkload::all(self).iter().flat_map(share::QueueWorkload::start));
         running.extend(self.load.http.iter().flat_map(|http| http.start(self)));
         running
-    }
-}
-
-fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
-    ClusterOptions {
-        bootstrap,
-        client_id: client_id.to_owned(),
-        reach_timeout_ms: CLIENT_TIMEOUT_MS,
-        connect_timeout_ms: CLIENT_TIMEOUT_MS,
-        request_timeout_ms: CLIENT_TIMEOUT_MS,
-        first_timeout_ms: CLIENT_TIMEOUT_MS,
-        retry_backoff_ms: 20,
-        // Metadata is refreshed often, because an isolated node may have returned a stale view.
-        metadata_age_ms_max: 2_000,
-    }
-}
-
-fn producer_options(delivery_timeout_ms: u64) -> ProducerOptions {
-    ProducerOptions {
-        request_timeout_ms: CLIENT_TIMEOUT_MS,
-        delivery_timeout_ms,
-        ..Default::default()
-    }
-}
-
-/// Repeats `attempt` after any error. The first error after `until` is returned.
-pub(super) async fn patiently<T, E, F: Future<Output = Result<T, E>>>(
-    until: Instant,
-    pause: Duration,
-    attempt: impl Fn() -> F,
-) -> Result<T, E> {
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < until => tokio::time::sleep(pause).await,
-            result => return result,
-        }
     }
 }
 
@@ -589,17 +219,11 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let is_pipelined_idle =
         world.load.has_pipelined && !world.has_delivered_burst.load(Ordering::Relaxed);
     let names = names.chain(is_pipelined_idle.then(|| "Pipelined".to_owned()));
-    let is_state_idle = state::Run::of(world).is_some_and(|run| !run.has_written());
+    let is_state_idle = state::StateWorkload::of(world).is_some_and(|run| !run.has_written());
     let names = names.chain(is_state_idle.then(|| "State".to_owned()));
     let is_share_idle = world.load.share.as_ref().is_some_and(|share| !share.has_accepted());
     let names = names.chain(is_share_idle.then(|| "Share".to_owned()));
     let is_http_idle = world.load.http.as_ref().is_some_and(|http| !http.has_written());
     let names = names.chain(is_http_idle.then(|| "Http".to_owned()));
     names.map(|name| format!("the workload {name} got nothing done")).collect()
-}
-
-/// Rows by key, from partitions of which some belong to other workloads.
-fn by_key<T>(world: &World, rows: impl Iterator<Item = ((String, i32), T)>) -> BTreeMap<Key, T> {
-    rows.filter_map(|((topic, partition), row)| Some((world.key(&topic, partition)?, row)))
-        .collect_tree()
 }

@@ -60,7 +60,7 @@ impl World {
 
     /// The run's topics that have no pair, such as those of the applications and the queues.
     pub(crate) async fn other_topics(&self) -> Result<Vec<String>, Error> {
-        let all = Admin::new(self.patient_cluster().await?).all_topics().await?;
+        let all = Admin::new(self.setup_cluster().await?).all_topics().await?;
         let pairs = self.pair_topics();
         let is_other = |name: &String| {
             name.starts_with(&self.name) && pairs.iter().all(|(paired, _)| paired != name)
@@ -106,7 +106,7 @@ impl World {
 
     /// The ids of the nodes that hold each partition.
     pub(crate) async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
-        let admin = Admin::new(self.patient_cluster().await?);
+        let admin = Admin::new(self.setup_cluster().await?);
         let mut replicas = BTreeMap::new();
         for (name, _) in self.pair_topics() {
             for (index, partition) in (0..).zip(&admin.topic(&name).await?.partitions) {

@@ -6,8 +6,9 @@
 //!
 //! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
 
+use super::World;
 use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
-use super::{CLIENT_TIMEOUT_MS, REST, World};
+use super::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF};
 use crate::chance::take;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -51,7 +52,7 @@ struct Producer<'a> {
 pub(super) async fn live(world: Arc<World>) {
     while !world.is_over() {
         if produce(&world).await.is_err() {
-            sleep(REST).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -113,7 +114,7 @@ impl Producer<'_> {
             let (topic, _) = self.world.place(self.key);
             // After a failure, the next attempt uses the old metadata.
             let _ = self.cluster.refresh(Some(&[topic.as_str()])).await;
-            sleep(REST).await;
+            sleep(RETRY_BACKOFF).await;
         }
         Err(ErrorCode::RequestTimedOut)
     }

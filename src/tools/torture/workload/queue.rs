@@ -2,7 +2,8 @@
 //! `assign`, `crash`).
 
 use super::driver::{Reader, Seen, Sender, Trouble, UnderWay};
-use super::{REST, Workload, World};
+use super::options::RETRY_BACKOFF;
+use super::{Workload, World};
 use crate::history::{Action, Assign, Key, Kind, Process, Step, Value};
 use purlin_base::env::rng::Seeded;
 use purlin_client_core::consumer::{Batch, Isolation};
@@ -51,7 +52,7 @@ pub(super) async fn live(world: Arc<World>) {
         match Client::start(world.clone(), process).await {
             Ok(client) => client.live().await,
             // The client did not start, so there is nothing to record.
-            Err(_) => tokio::time::sleep(REST).await,
+            Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What all workloads need for tiered topics: limits, offsets, and the wait for the last uploads.
 
-use super::{REST, World};
+use super::World;
+use super::options::RETRY_BACKOFF;
 use crate::check::{REACHED, TIERED, UNHEALTHY};
 use purlin_base::env::rng::Seeded;
 use purlin_base::protocol::ErrorCode;
@@ -125,7 +126,7 @@ impl World {
         while index < partitions {
             match self.pending(topic, index).await {
                 Ok(offsets) if offsets.is_empty() => index += 1,
-                _ if Instant::now() < until => tokio::time::sleep(3 * REST).await,
+                _ if Instant::now() < until => tokio::time::sleep(3 * RETRY_BACKOFF).await,
                 left => {
                     let left = left.map_or_else(
                         |error| error.to_string(),

@@ -1,8 +1,9 @@
 //! Creates and deletes topics, and asks every node whether they exist. On each node a topic must
 //! appear once and disappear once.
 
+use super::World;
 use super::end::LEARN_MAX;
-use super::{REST, World};
+use super::options::RETRY_BACKOFF;
 use crate::history::{Action, Kind, Op, Process, Register};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -45,7 +46,7 @@ pub(super) async fn write(world: Arc<World>) {
     let mut there = VecDeque::new();
     while !world.is_over() {
         let Ok(admin) = world.admin("torture-topics").await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         let mut went_well = true;
@@ -91,7 +92,7 @@ pub(super) async fn read(world: Arc<World>) {
     let mut seen: BTreeSet<(NodeId, u64)> = BTreeSet::new();
     while !world.is_over() {
         let Ok(cluster) = world.cluster("torture-topics").await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
@@ -156,7 +157,7 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
             fates.iter().any(|(number, fate)| there.contains(number) != (*fate == MADE))
         };
         while is_wrong(&there) && Instant::now() < until {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             there = all(world, &cluster, node).await?;
         }
         for (number, fate) in &fates {

@@ -1,8 +1,10 @@
 //! Polls high watermarks and committed offsets, which must not regress, and leaders, which the
 //! report draws.
 
+use super::World;
+use super::options::RETRY_BACKOFF;
 use super::tier::LATEST;
-use super::{REST, World, by_key};
+use super::world::by_key;
 use crate::history::{Action, Key, LogOffset, Offsets, Watermark};
 use crate::note::Note;
 use purlin_base::protocol::ErrorCode;
@@ -78,7 +80,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
             None => match world.cluster("torture-watch").await {
                 Ok(made) => Arc::clone(cluster.insert(made)),
                 Err(_) => {
-                    tokio::time::sleep(REST).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                     continue;
                 }
             },

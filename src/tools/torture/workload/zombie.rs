@@ -2,6 +2,7 @@
 //! commit must be rejected once another member owns its partitions.
 
 use super::World;
+use super::world::by_key;
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Process};
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
@@ -30,7 +31,7 @@ pub(super) async fn commit(world: &World, process: Process, held: Membership) {
     }
     let partition_offsets =
         held.positions.iter().map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
-    let offsets: BTreeMap<Key, LogOffset> = super::by_key(world, partition_offsets);
+    let offsets: BTreeMap<Key, LogOffset> = by_key(world, partition_offsets);
     let Ok(cluster) = world.cluster("torture-zombie").await else { return };
     let action = Action::Commit(Offsets { group: world.group(), offsets });
     world.recorder.note(process, Kind::Invoke, action.clone(), None);

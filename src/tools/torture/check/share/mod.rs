@@ -3,8 +3,8 @@
 mod checker;
 pub(crate) mod events;
 
+use super::results::{Anomaly, CheckResults};
 use super::state::marks;
-use super::{Anomaly, CheckResults};
 use crate::history::Op;
 use checker::{History, Kind};
 

@@ -2,7 +2,8 @@
 
 use super::{DELIVERY_MS_MAX, Seen, Trouble};
 use crate::history::{Key, LogOffset};
-use crate::workload::{CLIENT_TIMEOUT_MS, World};
+use crate::workload::World;
+use crate::workload::options::CLIENT_TIMEOUT_MS;
 use purlin_base::env::spawn;
 use purlin_client_core::StartAt;
 use rdkafka::client::ClientContext;

@@ -4,8 +4,9 @@
 #[cfg(feature = "librdkafka")]
 mod librdkafka;
 
+use super::World;
+use super::options::producer_options;
 use super::queue::{consumer_options, take};
-use super::{World, producer_options};
 use crate::history::{Key, LogOffset, Value};
 use purlin_client_core::producer::Delivery;
 use purlin_client_core::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};

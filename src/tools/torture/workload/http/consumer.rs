@@ -8,9 +8,10 @@
 //!   record is written after a newer poll has begun.
 
 use super::growing::{Growing, Progress, advance, rows};
-use super::{Failure, REST, rest_after};
+use super::{Failure, rest_after};
 use crate::check::http::{Event, Offsets, Row};
 use crate::check::injection;
+use crate::workload::options::RETRY_BACKOFF;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use purlin_base::env::rng::Seeded;
@@ -118,7 +119,7 @@ impl Consumer {
             step if step % 48 == 4 => self.abandon_response().await,
             step if step % 4 == 1 => self.abandon_poll().await,
             _ => {
-                sleep(REST).await;
+                sleep(RETRY_BACKOFF).await;
                 Ok(())
             }
         }
@@ -255,7 +256,7 @@ impl Consumer {
             let group = self.group_name(self.group);
             let deadline = Instant::now() + ARRIVAL_MAX;
             while Instant::now() < deadline {
-                sleep(REST / 4).await;
+                sleep(RETRY_BACKOFF / 4).await;
                 if commits_of(admin, &group).await.is_ok_and(|committed| !is_behind(&committed)) {
                     return Ok(());
                 }

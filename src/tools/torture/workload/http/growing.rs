@@ -4,10 +4,12 @@
 
 use super::client::abandon_some;
 use super::cursor::{Cursor, Mode};
-use super::{Failure, Http, REST, STALL_MAX, World, rest_after};
+use super::{Failure, Http, STALL_MAX, rest_after};
 use crate::check::http::{Event, HTTP, Offsets, Row};
 use crate::check::{REACHED, UNREADABLE};
 use crate::history::Process;
+use crate::workload::World;
+use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
 use reqwest::{Method, RequestBuilder};
@@ -80,7 +82,7 @@ impl Growing {
                 if self.world.is_over() {
                     return;
                 }
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             // After a failure, the next step adds this partition too.
             if let Ok(admin) = self.world.admin("torture-growth").await
@@ -154,7 +156,7 @@ impl Growing {
             };
             match failure {
                 Some(failure) => rest_after(&self.world, READER, &failure).await,
-                None => tokio::time::sleep(REST).await,
+                None => tokio::time::sleep(RETRY_BACKOFF).await,
             }
             if progress.is_stalled(&self.world, READER, &next) {
                 break;

@@ -6,21 +6,21 @@ mod consumer;
 mod cursor;
 mod growing;
 mod reader;
+mod shared;
 mod writer;
 
 pub(crate) use client::{Client, Failure};
+pub(crate) use shared::Http;
 
-use super::{REST, World};
+use super::World;
+use super::options::RETRY_BACKOFF;
 use crate::check::REACHED;
 use crate::check::routine::Event;
-use crate::history::{Key, LogOffset};
 use consumer::Consumer;
 use cursor::Mode;
 use growing::Growing;
 use purlin_base::env::spawn;
-use purlin_base::env::sync::Mutex;
 use reader::Reader;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
@@ -31,23 +31,7 @@ const WAIT_NOTED: Duration = Duration::from_secs(1);
 /// How long a reader may stand still after the last fault.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// What the HTTP processes of a run share.
-#[derive(Debug)]
-pub(crate) struct Http {
-    pub(super) client: Client,
-    /// The highest acknowledged offset of each key, which every reader must reach.
-    written: Mutex<BTreeMap<Key, LogOffset>>,
-}
-
 impl Http {
-    pub(crate) fn new(client: Client) -> Arc<Self> {
-        Arc::new(Self { client, written: Mutex::default() })
-    }
-
-    pub(super) fn has_written(&self) -> bool {
-        !self.written.lock().is_empty()
-    }
-
     pub(super) fn start(self: &Arc<Self>, world: &Arc<World>) -> Vec<JoinHandle<Option<()>>> {
         let mut running = Vec::new();
         for keys in world.keys().chunks(world.load.partitions as usize) {
@@ -79,7 +63,7 @@ pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
         Failure::Abandoned => world.recorder.fault(REACHED, "HTTP request abandoned", true),
         Failure::Retriable(_) | Failure::NoResponse(_) => {}
     }
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(RETRY_BACKOFF).await;
 }
 
 /// Tells the checker of a routine run how long a process has made no progress.

@@ -1,10 +1,12 @@
 //! Reads a topic from its start with one cursor, which moves from node to node.
 
 use super::cursor::{Cursor, Mode};
-use super::{Failure, Http, REST, STALL_MAX, World, note_wait, rest_after};
+use super::{Failure, Http, STALL_MAX, note_wait, rest_after};
 use crate::check::UNREADABLE;
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Step};
+use crate::workload::World;
 use crate::workload::driver::Seen;
+use crate::workload::options::RETRY_BACKOFF;
 use crate::workload::queue::value_of;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -51,7 +53,7 @@ impl Reader {
             note_wait(&world, ROLE, self.advanced);
             match failure {
                 Some(failure) => rest_after(&world, ROLE, &failure).await,
-                None => tokio::time::sleep(REST).await,
+                None => tokio::time::sleep(RETRY_BACKOFF).await,
             }
             if world.is_over()
                 && self.advanced.max(*healed.get_or_insert_with(Instant::now)).elapsed() > STALL_MAX

@@ -1,9 +1,10 @@
 //! Posts records to several partitions, and retries at other nodes with the same `Idempotency-Key`.
 
 use super::client::abandon_some;
-use super::{Failure, Http, World, note_wait, rest_after};
+use super::{Failure, Http, note_wait, rest_after};
 use crate::check::REACHED;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::workload::World;
 use purlin_base::env::rng::Seeded;
 use reqwest::Method;
 use serde_json::json;

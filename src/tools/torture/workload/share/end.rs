@@ -1,19 +1,20 @@
 //! After the faults: drains each queue, and reads its records and its dead letters.
 
-use super::super::{REST, patiently};
-use super::{PARTITIONS, Run, number};
+use super::{PARTITIONS, QueueWorkload, number};
 use crate::check::UNREADABLE;
 use crate::check::share::events::{At, Event};
+use crate::workload::options::RETRY_BACKOFF;
+use crate::workload::retry_until;
 use futures::future::try_join;
 use purlin_client_core::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
 use purlin_client_core::{Admin, Consumer, ConsumerOptions, Error, StartAt};
 use std::time::{Duration, Instant};
 
-impl Run {
+impl QueueWorkload {
     /// Drains the queue and reads it back. `timeout` bounds the time without progress, so that a
     /// slow machine raises no alarm.
     pub(crate) async fn finish(self, timeout: Duration) {
-        let members = futures::future::join(self.work_calmly(), self.work_calmly());
+        let members = futures::future::join(self.work_without_faults(), self.work_without_faults());
         let drained = tokio::select! {
             drained = self.drain(timeout) => drained,
             _ = members => return,
@@ -50,35 +51,35 @@ impl Run {
             if since.elapsed() > timeout {
                 return Err(format!("no progress for {} s: {offsets:?}", timeout.as_secs()));
             }
-            tokio::time::sleep(REST * 3).await;
+            tokio::time::sleep(RETRY_BACKOFF * 3).await;
         }
     }
 
     async fn read_back(&self, ends: Vec<i64>, timeout: Duration) -> Result<(), String> {
         let until = Instant::now() + timeout;
-        let redriven = patiently(until, REST, || self.redrive()).await;
+        let redriven = retry_until(until, RETRY_BACKOFF, || self.redrive()).await;
         redriven.map_err(|error| format!("the last redrive failed: {error}"))?;
         let until = Instant::now() + timeout;
         let name = self.name();
         let dead = self.dead_letter_topic();
         let read = || try_join(self.read(&name, PARTITIONS), self.read(&dead, 1));
         let (records, letters) =
-            patiently(until, REST, read).await.map_err(|error| error.to_string())?;
+            retry_until(until, RETRY_BACKOFF, read).await.map_err(|error| error.to_string())?;
         let mut dead_letters = Vec::new();
         for letter in &letters {
             let (at, count) =
                 self.source(letter).ok_or_else(|| format!("malformed: {letter:?}"))?;
             dead_letters.push((at, count, number(letter.value.as_deref())));
             if count >= self.queue.delivery_limit {
-                self.reached("delivery limit reached");
+                self.record_reached("delivery limit reached");
             }
         }
         // Markers and aborted records leave far fewer holes.
         if self.queue.is_compacted && records.len() as i64 * 2 < ends.iter().sum() {
-            self.reached("queue compacted");
+            self.record_reached("queue compacted");
         }
         let records = records.iter().map(|record| self.job(record)).collect();
-        self.note(&Event::Drained { queue: self.queue.number, ends, records, dead_letters });
+        self.record(&Event::Drained { queue: self.queue.number, ends, records, dead_letters });
         Ok(())
     }
 

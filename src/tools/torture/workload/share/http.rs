@@ -1,10 +1,10 @@
 //! Workers on the HTTP port. They acknowledge at any node, repeat themselves, stall and hang up.
 
-use super::super::REST;
-use super::super::http::{Failure, Http, note_wait, rest_after};
-use super::Run;
+use super::QueueWorkload;
 use crate::check::share::events::{Ack, At, Event, Job, Session};
 use crate::history::Process;
+use crate::workload::http::{Failure, Http, note_wait, rest_after};
+use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 const ROLE: &str = "http worker";
 
 struct Worker {
-    run: Run,
+    run: QueueWorkload,
     http: Arc<Http>,
     chance: Seeded,
     /// Each response is a session of its own, as it has its own receipts.
@@ -31,10 +31,10 @@ struct Received {
     is_original: bool,
 }
 
-impl Run {
+impl QueueWorkload {
     pub(super) async fn work_over_http(self, http: Arc<Http>) {
         let Process::Client(process) = self.world.new_process() else { return };
-        self.note(&Event::UsesReceipts(process));
+        self.record(&Event::UsesReceipts(process));
         let world = self.world.clone();
         let chance = self.chance();
         let mut worker = Worker { run: self, http, chance, session: (process, 0) };
@@ -65,7 +65,7 @@ impl Worker {
         let requested = run.now();
         let call = self.http.client.call(Method::POST, &path, &|request| request);
         let Ok(body) = timeout(Duration::from_millis(hangs_up_ms), call).await else {
-            run.reached("http worker hung up");
+            run.record_reached("http worker hung up");
             return Ok(Vec::new());
         };
         let body = body?;
@@ -77,7 +77,7 @@ impl Worker {
         if !all.is_empty() {
             self.session.1 += 1;
             let jobs = all.iter().map(|record| (record.job, record.deliveries)).collect();
-            run.note(&Event::Acquired {
+            run.record(&Event::Acquired {
                 session: self.session,
                 node: -1,
                 requested,
@@ -92,7 +92,7 @@ impl Worker {
         let lock = Duration::from_millis(self.run.queue.lock_ms);
         match self.chance.below(100) {
             0 => return,
-            1 => sleep(lock + REST).await,
+            1 => sleep(lock + RETRY_BACKOFF).await,
             2..6 => {
                 self.acknowledge(&Vec::from_iter(jobs.iter().map(|job| (job, Ack::Renew)))).await;
                 sleep(lock / 4).await;
@@ -124,7 +124,7 @@ impl Worker {
         let path = format!("queues/{}/ack", run.name());
         let body = json!(lists).to_string();
         let noted = acks.iter().map(|(one, ack)| (one.job.0, *ack)).collect();
-        run.note(&Event::Acknowledging { session, sent: run.now(), acks: noted });
+        run.record(&Event::Acknowledging { session, sent: run.now(), acks: noted });
         let response: Value = loop {
             match self
                 .http
@@ -153,10 +153,10 @@ impl Worker {
             let list = if is_lost { &mut lost } else { &mut confirmed };
             list.push(one.job.0);
         }
-        run.reached(if lost.is_empty() { "receipt acknowledged" } else { "receipt lost" });
-        run.note(&Event::Acknowledged { session, received, confirmed, refused: Vec::new() });
+        run.record_reached(if lost.is_empty() { "receipt acknowledged" } else { "receipt lost" });
+        run.record(&Event::Acknowledged { session, received, confirmed, refused: Vec::new() });
         if !lost.is_empty() {
-            run.note(&Event::Lost { session, received, jobs: lost });
+            run.record(&Event::Lost { session, received, jobs: lost });
         }
     }
 }

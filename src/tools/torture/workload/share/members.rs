@@ -1,9 +1,9 @@
 //! Members that accept, release, reject, renew, forget, stall and crash.
 
-use super::super::REST;
-use super::Run;
+use super::QueueWorkload;
 use crate::check::share::events::{Ack, At, Event, Session};
 use crate::history::Process;
+use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(250);
 
 /// One process of a member.
 struct Member<'a> {
-    run: &'a Run,
+    run: &'a QueueWorkload,
     process: u32,
     chance: Seeded,
     consumer: ShareConsumer,
@@ -25,28 +25,28 @@ struct Member<'a> {
     is_calm: bool,
 }
 
-impl Run {
+impl QueueWorkload {
     /// Runs one member after another, until the run is over.
     pub(super) async fn work(self) {
-        while self.rest().await {
+        while self.back_off().await {
             let Some(mut member) = self.join(false).await else { continue };
             while !self.world.is_over() && member.step().await {}
             if member.chance.chance(30) || self.world.is_over() {
                 // Closing sends no acknowledgement that the history lacks.
                 drop(member.consumer.close().await);
             } else {
-                self.reached("member crashed");
+                self.record_reached("member crashed");
             }
         }
     }
 
     /// A member that works until it is dropped.
-    pub(super) async fn work_calmly(&self) {
+    pub(super) async fn work_without_faults(&self) {
         loop {
             if let Some(mut member) = self.join(true).await {
                 while member.step().await {}
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -84,7 +84,7 @@ impl Member<'_> {
         };
         for fetch in records.chunk_by(is_one_fetch) {
             let Some(first) = fetch.first() else { continue };
-            run.note(&Event::Acquired {
+            run.record(&Event::Acquired {
                 session: self.session(first),
                 node: first.lock.node.0,
                 requested: run.time(first.lock.requested),
@@ -97,7 +97,7 @@ impl Member<'_> {
             return false;
         }
         if self.misbehaves(3) {
-            tokio::time::sleep(lock + REST).await;
+            tokio::time::sleep(lock + RETRY_BACKOFF).await;
         } else if self.misbehaves(15) {
             self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
             tokio::time::sleep(lock / 4).await;
@@ -124,7 +124,7 @@ impl Member<'_> {
             record.headers.first().and_then(|header| super::number(header.value.as_deref()));
         let is_original = written == Some(record.timestamp.0);
         if is_original && record.headers.len() > 1 {
-            self.run.reached("delayed job delivered");
+            self.run.record_reached("delayed job delivered");
         }
         match super::fate(self.run.job(record), is_original) {
             Some(ack) => Some(ack),
@@ -147,7 +147,7 @@ impl Member<'_> {
                 acks.iter().map(|(record, ack)| (run.job(record).0, *ack)).collect_tree();
             let sent = run.now();
             let noted = last.into_iter().collect();
-            run.note(&Event::Acknowledging { session, sent, acks: noted });
+            run.record(&Event::Acknowledging { session, sent, acks: noted });
             for (record, ack) in acks {
                 match ack {
                     Ack::Accept => self.consumer.accept(record),
@@ -163,7 +163,7 @@ impl Member<'_> {
                     use ErrorCode::{InvalidRecordState, ShareSessionNotFound};
                     matches!(error.code(), Some(InvalidRecordState | ShareSessionNotFound))
                 });
-            run.note(&Event::Acknowledged {
+            run.record(&Event::Acknowledged {
                 session,
                 received: run.now(),
                 confirmed: commit.confirmed.iter().map(at).collect(),
@@ -176,7 +176,10 @@ impl Member<'_> {
                 (!refused.is_empty(), "lock lost"),
                 (!unknown.is_empty(), "acknowledgement indeterminate"),
             ];
-            states.iter().filter(|(is_so, _)| *is_so).for_each(|(_, state)| run.reached(state));
+            states
+                .iter()
+                .filter(|(is_so, _)| *is_so)
+                .for_each(|(_, state)| run.record_reached(state));
         }
     }
 }

@@ -5,11 +5,15 @@
 mod end;
 mod http;
 mod members;
+mod queues;
 mod redrives;
 mod writers;
 
+pub(crate) use queues::Share;
+
+use super::World;
+use super::options::{KEEPS_ALL, RETRY_BACKOFF};
 use super::tier::{LATEST, LOCAL_START, Leader};
-use super::{KEEPS_ALL, REST, World};
 use crate::check::REACHED;
 use crate::check::share::SHARE;
 use crate::check::share::events::{Ack, Event, Job, Queue};
@@ -20,12 +24,10 @@ use purlin_client_core::admin::ConfigChange;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_client_core::{Admin, Cluster, Error, requests};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-
-const QUEUES: u8 = 3;
 
 /// The partitions of each topic.
 const PARTITIONS: i32 = 2;
@@ -51,62 +53,16 @@ pub(crate) const NODE_SETTINGS: [&str; 8] = [
     "share.coordinator.state.topic.num.partitions=3",
 ];
 
-/// What the processes of the workload share.
-#[derive(Debug)]
-pub(crate) struct Share {
-    queues: Vec<Queue>,
-    begun: Instant,
-    ids: AtomicU64,
-    has_accepted: AtomicBool,
-    /// Whether the cluster supports delayed jobs and redrives, which older releases lack.
-    has_waiting_jobs: AtomicBool,
-}
-
-impl Share {
-    /// Draws the features of the queues. The first always has key order, and the second never.
-    /// Neither is compacted, because compaction would excuse missing records.
-    pub(crate) fn draw(seed: u64) -> Arc<Self> {
-        let mut chance = Seeded::new(seed.rotate_left(17));
-        let queue = |number| Queue {
-            number,
-            lock_ms: 2_000 << chance.below(2),
-            delivery_limit: 3 + i16::from(chance.chance(50)),
-            backoff_ms: if chance.chance(60) { 100 << chance.below(3) } else { 0 },
-            is_ordered: number == 0 || number > 1 && chance.chance(50),
-            is_compacted: number > 1 && chance.chance(75),
-            has_transactions: chance.chance(60),
-            copies_records: chance.chance(50),
-            has_waiting_jobs: true,
-        };
-        Arc::new(Self {
-            queues: (0..QUEUES).map(queue).collect(),
-            begun: Instant::now(),
-            ids: AtomicU64::new(1),
-            has_accepted: AtomicBool::new(false),
-            has_waiting_jobs: AtomicBool::new(false),
-        })
-    }
-
-    /// Describes each queue in a line of progress output.
-    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
-        self.queues.iter().map(|queue| format!("share: {queue:?}"))
-    }
-
-    pub(super) fn has_accepted(&self) -> bool {
-        self.has_accepted.load(Ordering::Relaxed)
-    }
-}
-
 /// Runs the clients of one queue.
 #[derive(Debug, Clone)]
-pub(crate) struct Run {
+pub(crate) struct QueueWorkload {
     world: Arc<World>,
     share: Arc<Share>,
     queue: Queue,
 }
 
-impl Run {
-    /// One `Run` for each queue, or none if the run lacks this workload.
+impl QueueWorkload {
+    /// One `QueueWorkload` for each queue, or none if the run lacks this workload.
     pub(crate) fn all(world: &Arc<World>) -> Vec<Self> {
         let Some(share) = &world.load.share else { return Vec::new() };
         let run = |&queue| Self { world: world.clone(), share: share.clone(), queue };
@@ -125,7 +81,7 @@ impl Run {
     pub(super) async fn create(&self) -> Result<(), Error> {
         let world = &self.world;
         let queue = self.queue;
-        let admin = Admin::new(world.patient_cluster().await?);
+        let admin = Admin::new(world.setup_cluster().await?);
         let mut jobs = KEEPS_ALL.to_vec();
         jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
         let mut dead = jobs.clone();
@@ -163,7 +119,7 @@ impl Run {
         let has_waiting_jobs = requests::none_if(ErrorCode::InvalidConfig, altered)?.is_some();
         self.share.has_waiting_jobs.store(has_waiting_jobs, Ordering::Relaxed);
 
-        self.note(&Event::Created(Queue { has_waiting_jobs, ..queue }));
+        self.record(&Event::Created(Queue { has_waiting_jobs, ..queue }));
         Ok(())
     }
 
@@ -202,7 +158,7 @@ impl Run {
     async fn watch_tier(self) {
         while !self.world.is_over() {
             if self.starts_remotely().await == Some(true) {
-                self.reached("queue waited for remote records");
+                self.record_reached("queue waited for remote records");
             }
             tokio::time::sleep(5 * WATCH_EVERY).await;
         }
@@ -246,7 +202,7 @@ impl Run {
         let epoch = epoch.0;
         let received = self.now();
         (row.error_code == ErrorCode::None)
-            .then(|| self.note(&Event::Led { queue, partition, node, epoch, asked, received }))
+            .then(|| self.record(&Event::Led { queue, partition, node, epoch, asked, received }))
     }
 
     async fn cluster(&self) -> Result<Arc<Cluster>, Error> {
@@ -271,17 +227,17 @@ impl Run {
         self.time(Instant::now())
     }
 
-    fn note(&self, event: &Event) {
+    fn record(&self, event: &Event) {
         self.world.recorder.event(SHARE, event);
     }
 
-    fn reached(&self, state: &str) {
+    fn record_reached(&self, state: &str) {
         self.world.recorder.fault(REACHED, state, true);
     }
 
     /// Waits after an error. False once the run is over.
-    async fn rest(&self) -> bool {
-        tokio::time::sleep(REST).await;
+    async fn back_off(&self) -> bool {
+        tokio::time::sleep(RETRY_BACKOFF).await;
         !self.world.is_over()
     }
 }

@@ -1,6 +1,6 @@
 //! An operator who redrives dead letters, and is often interrupted.
 
-use super::Run;
+use super::QueueWorkload;
 use purlin_client_core::redrive::{DeadLetters, Options, Stopped};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,17 +8,17 @@ use tokio::time::{sleep, timeout};
 
 const RUN_MS_MAX: u64 = 10_000;
 
-impl Run {
+impl QueueWorkload {
     pub(super) async fn keep_redriving(self) {
         let mut chance = self.chance();
         let mut usual_ms = 0;
-        while self.rest().await {
+        while self.back_off().await {
             sleep(Duration::from_millis(chance.below(3_000))).await;
             let limit_ms = if chance.chance(60) { chance.below(usual_ms + 1) } else { RUN_MS_MAX };
             let begun = Instant::now();
             match timeout(Duration::from_millis(limit_ms), self.redrive()).await {
                 Ok(Ok(())) => usual_ms = begun.elapsed().as_millis() as u64,
-                _ => self.reached("redrive interrupted"),
+                _ => self.record_reached("redrive interrupted"),
             }
         }
     }
@@ -34,7 +34,7 @@ impl Run {
         {
             let options = Options { discards: self.queue.is_compacted, ..Options::default() };
             if letters.redrive(options, &|_| ()).await?.total(|row| row.sent) > 0 {
-                self.reached("dead letters redriven");
+                self.record_reached("dead letters redriven");
             }
         }
         Ok(())

@@ -1,9 +1,11 @@
 //! Clients that add jobs to a queue, alone and in transactions.
 
-use super::super::driver::DELIVERY_MS_MAX;
-use super::super::{producer_options, txn};
-use super::{PARTITIONS, QUEUES, Run};
+use super::queues::QUEUES;
+use super::{PARTITIONS, QueueWorkload};
 use crate::check::share::events::{Event, Job};
+use crate::workload::driver::DELIVERY_MS_MAX;
+use crate::workload::options::producer_options;
+use crate::workload::txn;
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::rng::Seeded;
@@ -32,7 +34,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id and the key of a record.
 type Drawn = (u64, Option<u64>);
 
-impl Run {
+impl QueueWorkload {
     fn draw(&self, chance: &mut Seeded) -> (Drawn, ProducerRecord) {
         let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
         let has_key = self.queue.is_compacted || chance.chance(90);
@@ -47,7 +49,7 @@ impl Run {
         let mut headers = vec![header("written", time_ms)];
         if self.has_delays() && chance.chance(15) {
             let delay_ms = chance.below(3_000);
-            self.note(&Event::Delayed { id, until: now + 1_000 * delay_ms });
+            self.record(&Event::Delayed { id, until: now + 1_000 * delay_ms });
             headers.push(header(DELIVER_AT, time_ms + delay_ms.cast_signed()));
         }
         let record = ProducerRecord {
@@ -92,7 +94,7 @@ impl Run {
     pub(super) async fn write(self) {
         let mut chance = self.chance();
         let mut checked = Instant::now();
-        while self.rest().await {
+        while self.back_off().await {
             let options = producer_options(DELIVERY_MS_MAX);
             let Ok(cluster) = self.cluster().await else { continue };
             let admin = Admin::new(cluster.clone());
@@ -105,7 +107,7 @@ impl Run {
                     sent.push((drawn, delivery));
                 }
                 let (jobs, are_all) = self.stored(sent).await;
-                self.note(&Event::Written(jobs));
+                self.record(&Event::Written(jobs));
                 if !are_all {
                     break;
                 }
@@ -121,7 +123,7 @@ impl Run {
             // This also ends the transaction that the last producer left open.
             let producer =
                 txn::init(&self.world, &name, TransactionVersion::V2, TRANSACTION_TIMEOUT).await;
-            if !self.rest().await {
+            if !self.back_off().await {
                 return;
             }
             let (Ok(mut producer), Ok(cluster)) = (producer, self.cluster().await) else {
@@ -155,12 +157,12 @@ impl Run {
             tokio::time::sleep(Duration::from_millis(chance.below(1_500))).await;
         }
         if !are_all || chance.chance(35) {
-            self.note(&Event::Aborted(ids));
-            self.reached("transaction aborted");
+            self.record(&Event::Aborted(ids));
+            self.record_reached("transaction aborted");
             return producer.abort().await.ok();
         }
         producer.commit().await.ok()?;
-        self.note(&Event::Written(jobs));
+        self.record(&Event::Written(jobs));
         Some(())
     }
 }

@@ -1,14 +1,16 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
 
-use super::super::{cluster_options, share};
-use super::readers::bounds;
+use super::context::Context;
+use super::expiry::{self, ExpiryCheck};
+use super::readers::{ReplicaReader, bounds};
 use super::scan::Replica;
-use super::{Role, Run, Topic, expiry};
+use super::shared::{Role, Topic};
+use super::target::{Failure, connect_to_target};
 use crate::check::{BAD_BACKUP, CAVEAT, Event, Reading, Source};
+use crate::workload::share;
 use purlin_base::types::TopicId;
-use purlin_client_core::{Address, Admin, Cluster};
+use purlin_client_core::{Admin, Cluster};
 use serde::Deserialize;
-use std::error::Error;
 use std::fs;
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,22 +41,27 @@ pub(super) struct SavedPartition {
     pub(super) end: i64,
 }
 
-pub(super) type Failure = Box<dyn Error + Send + Sync>;
-
-pub(super) async fn connect_to_target(
-    address: Address,
-) -> Result<Arc<Cluster>, purlin_client_core::Error> {
-    let mut options = cluster_options(vec![address], "torture-state");
-    // No fault touches this node, so only a busy machine delays it.
-    (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
-    Cluster::connect(options).await
+/// Takes backups, restores them and reads the result.
+pub(super) struct Backups {
+    context: Context,
+    expiry: ExpiryCheck,
+    reader: ReplicaReader,
 }
 
-impl Run {
+impl Backups {
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            context: context.clone(),
+            expiry: ExpiryCheck::new(context),
+            reader: ReplicaReader::new(context),
+        }
+    }
+
     pub(super) async fn back_up_often(self) {
-        let mut chance = self.chance();
-        let has_little_data = self.world.load.workloads.is_empty() && !self.world.load.has_txn;
-        while self.rest(2_000 + chance.below(6_000)).await {
+        let mut chance = self.context.chance();
+        let has_little_data =
+            self.context.world.load.workloads.is_empty() && !self.context.world.load.has_txn;
+        while self.context.sleep_unless_over(2_000 + chance.below(6_000)).await {
             let mut flags: Vec<&str> = Vec::new();
             flags.extend(chance.chance(25).then_some("--full"));
             if has_little_data && chance.chance(50) {
@@ -63,7 +70,7 @@ impl Run {
             let limit = chance.chance(10).then(|| Duration::from_millis(chance.below(3_000)));
             // Faults may keep a backup from finishing. The next one resumes it.
             if self.back_up(&flags, limit).await.is_err() {
-                self.reached("backup interrupted");
+                self.context.record_reached("backup interrupted");
             }
         }
     }
@@ -71,44 +78,44 @@ impl Run {
     pub(super) async fn back_up_finally(&self) {
         if let Err(said) = self.back_up(&[], None).await {
             let what = format!("a backup fails after all faults: {said}");
-            self.world.recorder.fault(BAD_BACKUP, what, true);
+            self.context.world.recorder.fault(BAD_BACKUP, what, true);
         }
     }
 
     /// Takes a backup, restores it and reads it. The error has the output of a backup that did not
     /// finish.
     async fn back_up(&self, flags: &[&str], limit: Option<Duration>) -> Result<(), String> {
-        let tools = &self.state.tools;
+        let tools = &self.context.state.tools;
         let folder = tools.backup_folder().to_string_lossy().into_owned();
         let mut words = vec!["cluster", "backup", &folder, "--without-access", "-o", "json"];
         words.extend(["--retry-timeout", "10", "--allow-partial-transactions"].iter().chain(flags));
-        let began = self.now();
+        let began = self.context.now();
         let done = tools.on_cluster("backup", &words, limit).await;
-        let taken = began..self.now();
+        let taken = began..self.context.now();
         let report = done.json().filter(|_| done.code == Some(0)).ok_or_else(|| done.said())?;
         if report["copied_bytes"].as_u64() < report["bytes"].as_u64() {
-            self.reached("backup was incremental");
+            self.context.record_reached("backup was incremental");
         }
         let number = report["snapshot"].as_u64().unwrap_or_default();
         let mut settings = vec![expiry::NODE_SETTING];
         // By default, a node rejects the short locks of the restored share groups.
-        settings.extend(self.world.load.share.is_some().then_some(share::SHORT_LOCKS));
+        settings.extend(self.context.world.load.share.is_some().then_some(share::SHORT_LOCKS));
         let (_node, address) = match tools.start_target(&settings).await {
             Ok(target) => target,
             Err(error) => {
                 let what = format!("snapshot {number} was not restored: {error}");
-                self.world.recorder.fault(CAVEAT, what, true);
+                self.context.world.recorder.fault(CAVEAT, what, true);
                 return Ok(());
             }
         };
         let target = address.to_string();
         let mut words = vec!["cluster", "restore", &folder, "-b", &target];
         words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
-        if self.world.load.tiering.is_some() {
+        if self.context.world.load.tiering.is_some() {
             // The new node has no bucket.
             words.extend(["-c", "remote.storage.enable=false"]);
         }
-        let pause = self.let_backup_age(taken.end).await;
+        let pause = self.expiry.wait_for_backup_age(taken.end).await;
         let done = tools.run("restore", &words).await;
         let result = match (done.code, connect_to_target(address).await) {
             (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken, &pause).await,
@@ -116,10 +123,10 @@ impl Run {
             _ => Err(done.said().into()),
         };
         match result {
-            Ok(()) => self.reached("snapshot restored"),
+            Ok(()) => self.context.record_reached("snapshot restored"),
             Err(error) => {
                 let what = format!("snapshot {number} does not restore: {error}");
-                self.world.recorder.fault(BAD_BACKUP, what, true);
+                self.context.world.recorder.fault(BAD_BACKUP, what, true);
             }
         }
         Ok(())
@@ -132,18 +139,19 @@ impl Run {
         taken: &Range<i64>,
         pause: &Range<i64>,
     ) -> Result<(), Failure> {
-        let path = self.state.tools.backup_folder().join(format!("snapshots/{number:06}"));
+        let path = self.context.state.tools.backup_folder().join(format!("snapshots/{number:06}"));
         let text = fs::read_to_string(path)?;
         let manifest: Manifest = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
         let observer = format!("snapshot {number}");
         self.read_restored_topics(&cluster, &manifest, &observer, taken).await?;
         // A backup does not wait for the offsets of a transaction that is committing.
-        let groups: Vec<_> = self.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
+        let groups: Vec<_> =
+            self.context.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
         let admin = Admin::new(Arc::clone(&cluster));
         for group in groups {
-            self.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
+            self.reader.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
         }
-        self.watch_expiry(&cluster, &observer, pause).await
+        self.expiry.watch_expiry(&cluster, &observer, pause).await
     }
 
     pub(super) async fn read_restored_topics(
@@ -155,10 +163,11 @@ impl Run {
     ) -> Result<(), Failure> {
         let mut readings = Vec::new();
         let mut later = Vec::new();
-        let mut roles: Vec<Role> = self.lasting_topics().iter().map(|topic| topic.role).collect();
+        let mut roles: Vec<Role> =
+            self.context.permanent_topics().iter().map(|topic| topic.role).collect();
         roles.push(Role::Recreated);
         for role in roles {
-            let name = self.name(role);
+            let name = self.context.name(role);
             let saved = match manifest.topics.iter().find(|topic| topic.name == name) {
                 Some(saved) => saved,
                 None if role == Role::Recreated => continue,
@@ -169,7 +178,7 @@ impl Run {
             let original = Topic { role, name, id, is_tiered: false };
             let topic = Topic { id: restored.id, ..original.clone() };
             for (index, partition) in (0..).zip(&saved.partitions) {
-                let place = original.place(index);
+                let place = original.partition(index);
                 let bounds = bounds(cluster, &place).await?;
                 let node = cluster.leader(&topic.name, index).ok_or("it has no leader")?.0;
                 let scan = Replica::on(cluster, node, &topic, index).await?.scan(&bounds).await?;
@@ -182,10 +191,10 @@ impl Run {
                 // The source may have committed these transactions later.
                 let aborted = scan.aborts.range(partition.end..).map(|(_, first)| *first).min();
                 if aborted.is_some() {
-                    self.reached("restore aborted a transaction");
+                    self.context.record_reached("restore aborted a transaction");
                 }
                 if role.is_compacted() && scan.reached.contains("compacted log read") {
-                    self.reached("backup read compacted offsets");
+                    self.context.record_reached("backup read compacted offsets");
                 }
                 let end = aborted.unwrap_or(partition.end).max(scan.start);
                 let mut records = scan.records;
@@ -203,7 +212,7 @@ impl Run {
                 });
             }
         }
-        self.note(&Event::Restored { atomic: manifest.atomic, readings, later });
+        self.context.record(&Event::Restored { atomic: manifest.atomic, readings, later });
         Ok(())
     }
 }

@@ -3,12 +3,13 @@
 //! A restored topic gets a retention by which all its records are due, if that time counted. The model
 //! then checks how far its log start moves.
 
-use super::backups::Failure;
+use super::context::Context;
 use super::readers::bounds;
 use super::scan::Replica;
-use super::{ROUNDING_MS, Role, Run, Topic};
+use super::shared::{ROUNDING_MS, Role, Topic};
+use super::target::Failure;
 use crate::check::Event;
-use crate::workload::REST;
+use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::version::Feature;
 use purlin_client_core::admin::{ConfigChange, Resource};
@@ -28,12 +29,21 @@ const PAUSE_MS_MIN: i64 = 1_500;
 /// How long the log start is watched.
 const WATCH: Duration = Duration::from_millis(700);
 
-impl Run {
+/// Watches retention on a node that a backup was restored into.
+pub(super) struct ExpiryCheck {
+    context: Context,
+}
+
+impl ExpiryCheck {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone() }
+    }
+
     /// Waits until a backup that ended at `ended` is old enough. Returns the span from then to now.
-    pub(super) async fn let_backup_age(&self, ended: i64) -> Range<i64> {
-        let left_ms = u64::try_from(ended + PAUSE_MS_MIN - self.now()).unwrap_or(0);
+    pub(super) async fn wait_for_backup_age(&self, ended: i64) -> Range<i64> {
+        let left_ms = u64::try_from(ended + PAUSE_MS_MIN - self.context.now()).unwrap_or(0);
         sleep(Duration::from_millis(left_ms)).await;
-        ended..self.now()
+        ended..self.context.now()
     }
 
     /// Shortens the retention of a restored topic, and records how its log start moves. `pause`
@@ -48,8 +58,8 @@ impl Run {
         if !admin.metadata_version().await?.supports(Feature::RestoredRetention) {
             return Ok(());
         }
-        let original = self.topic(Role::Log).ok_or("the unlimited topic does not exist")?;
-        let place = original.place(0);
+        let original = self.context.topic(Role::Log).ok_or("the unlimited topic does not exist")?;
+        let place = original.partition(0);
         let id = cluster.require_topic(&original.name).await?.id;
         let topic = Topic { id, is_tiered: false, ..original };
         let node = cluster.leader(&topic.name, 0).ok_or("it has no leader")?.0;
@@ -61,11 +71,11 @@ impl Run {
         admin.alter_configs(&Resource::Topic(topic.name), &[change], false).await?;
         let until = Instant::now() + WATCH;
         while Instant::now() < until {
-            sleep(REST).await;
+            sleep(RETRY_BACKOFF).await;
             let before = std::mem::replace(&mut held, bounds(cluster, &place).await?);
             if held.start > before.start {
-                self.reached("restored records expired");
-                self.note(&Event::CopyStarts {
+                self.context.record_reached("restored records expired");
+                self.context.record(&Event::CopyStarts {
                     observer: observer.to_owned(),
                     place: place.clone(),
                     offset: held.start,
@@ -76,7 +86,7 @@ impl Run {
             }
         }
         if held.start <= last {
-            self.reached("restored records outlasted their retention");
+            self.context.record_reached("restored records outlasted their retention");
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! Restores the bucket as it is at a random moment, as if all nodes were lost then.
 
-use super::backups::{Failure, Manifest, SavedPartition, SavedTopic, connect_to_target};
-use super::{Role, Run};
+use super::backups::{Backups, Manifest, SavedPartition, SavedTopic};
+use super::context::Context;
+use super::shared::Role;
+use super::target::{Failure, connect_to_target};
 use crate::check::{BAD_BACKUP, CAVEAT};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
@@ -34,15 +36,31 @@ struct Saved {
     cut: SavedPartition,
 }
 
-impl Run {
+/// Restores the newest restore point of the bucket.
+pub(super) struct RestorePoints {
+    context: Context,
+    backups: Backups,
+}
+
+impl RestorePoints {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone(), backups: Backups::new(context) }
+    }
+
     pub(super) async fn restore_points_often(self) {
-        let mut chance = self.chance();
-        while self.rest(5_000 + chance.below(20_000)).await {
-            let objects =
-                self.state.tools.bucket.iter().flat_map(|bucket| bucket.objects()).collect_tree();
+        let mut chance = self.context.chance();
+        while self.context.sleep_unless_over(5_000 + chance.below(20_000)).await {
+            let objects = self
+                .context
+                .state
+                .tools
+                .bucket
+                .iter()
+                .flat_map(|bucket| bucket.objects())
+                .collect_tree();
             if let Err(error) = self.restore_point(&objects).await {
                 // No further restore runs, so the files of this one remain for inspection.
-                return self.world.recorder.fault(
+                return self.context.world.recorder.fault(
                     BAD_BACKUP,
                     format!("the bucket does not restore: {error}"),
                     true,
@@ -63,10 +81,11 @@ impl Run {
         let Catalog { topics: current, point: Some(point) } = serde_json::from_str(json)? else {
             return Ok(None);
         };
-        let lasting = Vec::from_iter(self.lasting_topics().into_iter().map(|topic| topic.name));
+        let lasting =
+            Vec::from_iter(self.context.permanent_topics().into_iter().map(|topic| topic.name));
         let mut topics = Vec::new();
         for (id, PointTopic { name, partitions }) in point.topics {
-            let is_own = lasting.contains(&name) || name == self.name(Role::Recreated);
+            let is_own = lasting.contains(&name) || name == self.context.name(Role::Recreated);
             if is_own && current.contains_key(&id) && !partitions.is_empty() {
                 topics.push(SavedTopic {
                     name,
@@ -80,8 +99,8 @@ impl Run {
     }
 
     async fn restore_point(&self, objects: &BTreeMap<String, Bytes>) -> Result<(), Failure> {
-        let taken = 0..self.now();
-        let tools = self.state.tools.nested();
+        let taken = 0..self.context.now();
+        let tools = self.context.state.tools.nested();
         let Some((id, manifest)) = self.newest_point(objects)? else { return Ok(()) };
         let folder = std::path::absolute(tools.backup_folder())?;
         if folder.exists() {
@@ -103,7 +122,7 @@ impl Run {
             match tools.start_target(&[&format!("purlin.remote.url={url}")]).await {
                 Ok(target) => target,
                 Err(error) => {
-                    self.world.recorder.fault(
+                    self.context.world.recorder.fault(
                         CAVEAT,
                         format!("restore point {id} was not restored: {error}"),
                         true,
@@ -124,8 +143,8 @@ impl Run {
         }
         let cluster = connect_to_target(address).await?;
         let observer = format!("restore point {id}");
-        self.read_restored_topics(&cluster, &manifest, &observer, &taken).await?;
-        self.reached("restore point restored");
+        self.backups.read_restored_topics(&cluster, &manifest, &observer, &taken).await?;
+        self.context.record_reached("restore point restored");
         Ok(())
     }
 }

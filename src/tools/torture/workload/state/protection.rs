@@ -1,12 +1,16 @@
 //! Protects the standby's copy of the unlimited topic for a part of the run. Meanwhile the copy must
 //! keep what clients delete at the source, and afterwards it must follow the source again.
 
-use super::backups::Failure;
+use super::context::Context;
+use super::operator::TopicOperator;
 use super::readers::bounds;
-use super::standby::Standby;
-use super::{Feature, Role, Run};
+use super::shared::Role;
+use super::standby_cluster::Standby;
+use super::swarm::Feature;
+use super::target::Failure;
 use crate::check::{Event, PartitionIncarnation};
-use crate::workload::{REST, patiently};
+use crate::workload::options::RETRY_BACKOFF;
+use crate::workload::retry_until;
 use purlin_base::types::version;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::requests::{TOPIC_RESOURCE, describe_configs};
@@ -17,10 +21,20 @@ use std::time::{Duration, Instant};
 /// How much later the protected copy might follow a deletion than an unprotected one.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
-impl Run {
+/// Sets, checks and lifts the deletion protection of the standby's copy.
+pub(super) struct Protection {
+    context: Context,
+    operator: TopicOperator,
+}
+
+impl Protection {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone(), operator: TopicOperator::new(context) }
+    }
+
     /// The partition whose records clients delete.
     fn deleted_partition(&self, role: Role) -> Result<PartitionIncarnation, Failure> {
-        Ok(self.topic(role).ok_or("the topic does not exist")?.place(0))
+        Ok(self.context.topic(role).ok_or("the topic does not exist")?.partition(0))
     }
 
     /// Protects the standby's copy against deletions. It does nothing in a run without deletions,
@@ -30,7 +44,7 @@ impl Run {
         standby: &mut Standby,
         until: Instant,
     ) -> Result<(), Failure> {
-        if standby.protected_since.is_some() || !self.has(Feature::DeleteRecords) {
+        if standby.protected_since.is_some() || !self.context.has(Feature::DeleteRecords) {
             return Ok(());
         }
         let place = self.deleted_partition(Role::Log)?;
@@ -48,8 +62,8 @@ impl Run {
             expect_protection_everywhere(&cluster, &place.topic).await?;
             Ok::<_, Failure>(true)
         };
-        if patiently(until, REST, attempt).await? {
-            standby.protected_since = Some(self.now());
+        if retry_until(until, RETRY_BACKOFF, attempt).await? {
+            standby.protected_since = Some(self.context.now());
         }
         Ok(())
     }
@@ -60,10 +74,10 @@ impl Run {
         until: Instant,
     ) -> Result<(), Failure> {
         standby.protected_since = None;
-        let topic = self.name(Role::Log);
+        let topic = self.context.name(Role::Log);
         let lift =
             || async { set_protection(&Admin::new(standby.connect().await?), &topic, false).await };
-        patiently(until, REST, lift).await?;
+        retry_until(until, RETRY_BACKOFF, lift).await?;
         // A protected copy stops if its source deletes beyond its end.
         standby.mirror_until("resume", &[], until).await
     }
@@ -73,7 +87,7 @@ impl Run {
         let Some(follows_until) = standby.protected_since else { return Ok(()) };
         let place = self.deleted_partition(Role::Log)?;
         let start = bounds(&*standby.connect().await?, &place).await?.start;
-        self.note(&Event::CopyStarts {
+        self.context.record(&Event::CopyStarts {
             observer: "the protected copy".to_owned(),
             place: place.clone(),
             offset: start,
@@ -82,7 +96,7 @@ impl Run {
             paused_ms: 0,
         });
         if start < self.source_start(&place).await? {
-            self.reached("protected copy kept deleted records");
+            self.context.record_reached("protected copy kept deleted records");
         }
         Ok(())
     }
@@ -97,19 +111,21 @@ impl Run {
         if standby.protected_since.is_none() {
             return Ok(());
         }
-        for topic in [Role::Log, Role::Mixed].map(|role| self.topic(role)).into_iter().flatten() {
-            patiently(until, REST, || self.delete_from(&topic, third)).await?;
+        for topic in
+            [Role::Log, Role::Mixed].map(|role| self.context.topic(role)).into_iter().flatten()
+        {
+            retry_until(until, RETRY_BACKOFF, || self.operator.delete_from(&topic, third)).await?;
         }
         // The other topic is not protected, so it shows when the standby has heard of the deletions.
-        patiently(until, REST, || self.expect_followed(standby, Role::Mixed)).await?;
+        retry_until(until, RETRY_BACKOFF, || self.expect_followed(standby, Role::Mixed)).await?;
         tokio::time::sleep(FOLLOWS_WITHIN).await;
-        patiently(until, REST, || self.read_protected(standby)).await?;
+        retry_until(until, RETRY_BACKOFF, || self.read_protected(standby)).await?;
         self.lift_protection(standby, until).await?;
-        patiently(until, REST, || self.expect_followed(standby, Role::Log)).await
+        retry_until(until, RETRY_BACKOFF, || self.expect_followed(standby, Role::Log)).await
     }
 
     async fn source_start(&self, place: &PartitionIncarnation) -> Result<i64, Failure> {
-        Ok(bounds(&*self.world.cluster("torture-state").await?, place).await?.start)
+        Ok(bounds(&*self.context.world.cluster("torture-state").await?, place).await?.start)
     }
 
     async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {

@@ -1,10 +1,12 @@
 //! Reads every replica and every group, during the run and after it.
 
-use super::super::tier::{LOCAL_START, Leader};
-use super::super::{REST, patiently};
+use super::context::Context;
 use super::scan::{Replica, Scan};
-use super::{PARTITIONS, Role, Run, Topic};
+use super::shared::{PARTITIONS, Role, Topic};
 use crate::check::{CORRUPT_READ, Event, PartitionIncarnation, Reading, Source};
+use crate::workload::options::RETRY_BACKOFF;
+use crate::workload::retry_until;
+use crate::workload::tier::{LOCAL_START, Leader};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -37,13 +39,22 @@ pub(super) async fn bounds(
     Ok(start..offset(cluster, place, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
 }
 
-impl Run {
+/// Reads replicas and committed offsets, and records them for the model.
+pub(crate) struct ReplicaReader {
+    context: Context,
+}
+
+impl ReplicaReader {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone() }
+    }
+
     /// Reads until the run is over. Replicas that do not respond are left for the next round.
     pub(super) async fn read_replicas(self) {
-        while self.rest(ROUND_MS).await {
+        while self.context.sleep_unless_over(ROUND_MS).await {
             let _ = self.read_all_replicas(Duration::ZERO).await;
-            let mut current = self.groups();
-            let suffix = self.group_suffix();
+            let mut current = self.context.groups();
+            let suffix = self.context.group_suffix();
             current.retain(|group| group.ends_with(&suffix));
             let _ = self.read_groups(&current).await;
         }
@@ -51,18 +62,19 @@ impl Run {
 
     /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
     pub(crate) async fn read_all_replicas(&self, timeout: Duration) -> Result<(), String> {
-        self.read_patiently(self.lasting_topics(), false, Instant::now() + timeout).await
+        self.read_with_retries(self.context.permanent_topics(), false, Instant::now() + timeout)
+            .await
     }
 
     /// Reads every replica to the end of its partition, and every group.
     pub(super) async fn read_everything(&self, timeout: Duration) -> Result<(), String> {
         let until = Instant::now() + timeout;
-        self.read_patiently(self.topics(), true, until).await?;
-        let read = || async { self.read_groups(&self.groups()).await };
-        patiently(until, REST, read).await.map_err(|error| error.to_string())
+        self.read_with_retries(self.context.topics(), true, until).await?;
+        let read = || async { self.read_groups(&self.context.groups()).await };
+        retry_until(until, RETRY_BACKOFF, read).await.map_err(|error| error.to_string())
     }
 
-    async fn read_patiently(
+    async fn read_with_retries(
         &self,
         topics: Vec<Topic>,
         is_final: bool,
@@ -70,7 +82,9 @@ impl Run {
     ) -> Result<(), String> {
         let mut reads = Vec::new();
         for topic in &topics {
-            reads.push(patiently(until, 10 * REST, move || self.read_topic(topic, is_final)));
+            reads.push(retry_until(until, 10 * RETRY_BACKOFF, move || {
+                self.read_topic(topic, is_final)
+            }));
         }
         join_all(reads).await.into_iter().collect()
     }
@@ -78,7 +92,7 @@ impl Run {
     /// Reads as many replicas as it can, and returns the first error.
     pub(super) async fn read_topic(&self, topic: &Topic, is_final: bool) -> Result<(), String> {
         let cluster =
-            self.world.cluster("torture-state").await.map_err(|error| error.to_string())?;
+            self.context.world.cluster("torture-state").await.map_err(|error| error.to_string())?;
         let mut reads = Vec::new();
         for index in 0..PARTITIONS {
             reads.push(self.read_partition(&cluster, topic, index, is_final));
@@ -94,14 +108,14 @@ impl Run {
         is_final: bool,
     ) -> Result<(), String> {
         let text = |error: Error| error.to_string();
-        let place = topic.place(index);
-        let began = self.now();
+        let place = topic.partition(index);
+        let began = self.context.now();
         let info = cluster.require_topic(&topic.name).await.map_err(text)?;
         let Some(info) = info.partition(index).filter(|_| info.id == topic.id).cloned() else {
             return Err(format!("topic {} has another id", topic.name));
         };
         let mut bounds = bounds(cluster, &place).await.map_err(text)?;
-        self.note(&Event::Starts { place: place.clone(), offset: bounds.start });
+        self.context.record(&Event::Starts { place: place.clone(), offset: bounds.start });
         if is_final {
             // No transaction may stay open.
             let end = offset(cluster, &place, OffsetQuery::Latest, Isolation::ReadUncommitted);
@@ -123,7 +137,7 @@ impl Run {
                     Ok(replica) => replica.scan(&bounds).await,
                     Err(error) => Err(error),
                 };
-                (node, scan, self.now())
+                (node, scan, self.context.now())
             });
         }
         let mut result = Ok(());
@@ -134,14 +148,14 @@ impl Run {
                 Err(error) => {
                     let what = format!("node {node}: {error}");
                     if matches!(error, Error::Corrupt { .. }) {
-                        self.world.recorder.fault(CORRUPT_READ, &what, true);
+                        self.context.world.recorder.fault(CORRUPT_READ, &what, true);
                     }
                     result = result.and(Err(what));
                     continue;
                 }
             };
             let source = if scan.end < bounds.end {
-                self.reached("follower behind");
+                self.context.record_reached("follower behind");
                 let name = &topic.name;
                 let end = scan.end;
                 let what = format!("node {node} serves {name}-{index} only to {end} of {bounds:?}");
@@ -158,7 +172,7 @@ impl Run {
             if source != Source::Local {
                 self.count_rare_states(topic, &place, &scan, local_start);
             } else if scan.start > bounds.start && !scan.records.is_empty() {
-                self.reached("local part of a follower read");
+                self.context.record_reached("local part of a follower read");
             }
             let Scan { start, mut end, mut records, .. } = scan;
             if source == Source::Leader {
@@ -169,7 +183,7 @@ impl Run {
             let observer = format!("node {node}");
             let place = place.clone();
             let reading = Reading { observer, source, place, began, ended, start, end, records };
-            self.note(&Event::Read(reading));
+            self.context.record(&Event::Read(reading));
         }
         result
     }
@@ -182,36 +196,31 @@ impl Run {
         local_start: i64,
     ) {
         if scan.start < local_start {
-            self.reached("remote records read");
+            self.context.record_reached("remote records read");
         }
         if scan.aborts.range(scan.start..).next().is_some_and(|(at, _)| *at < local_start) {
-            self.reached("remote aborted records skipped");
+            self.context.record_reached("remote aborted records skipped");
         }
-        scan.reached.iter().for_each(|state| self.reached(state));
+        scan.reached.iter().for_each(|state| self.context.record_reached(state));
         if scan.start > 0 {
-            self.reached("log start advanced");
+            self.context.record_reached("log start advanced");
         }
         let latest: BTreeMap<u64, i64> =
             scan.records.iter().map(|row| (row.2, row.0)).collect_tree();
-        self.known().tombstones.retain(|_, tombstone| {
+        self.context.known().tombstones.retain(|_, tombstone| {
             if tombstone.place != *place || tombstone.offset >= scan.end {
                 return true;
             }
             let shown = latest.get(&tombstone.key);
             if shown.is_none() && tombstone.offset >= scan.start {
-                self.reached("tombstone expired");
+                self.context.record_reached("tombstone expired");
             }
             topic.role.is_compacted() && shown == Some(&tombstone.offset)
         });
     }
 
-    pub(super) fn groups(&self) -> Vec<String> {
-        let known = self.known();
-        known.groups.iter().chain(&known.transactional_groups).cloned().collect()
-    }
-
     async fn read_groups(&self, groups: &[String]) -> Result<(), Error> {
-        let admin = self.admin().await?;
+        let admin = self.context.admin().await?;
         for group in groups {
             self.read_group(&admin, group, None).await?;
         }
@@ -226,17 +235,17 @@ impl Run {
         group: &str,
         backup: Option<(&str, &Range<i64>)>,
     ) -> Result<(), Error> {
-        let Some(topic) = self.topic(Role::Log) else { return Ok(()) };
-        let began = self.now();
+        let Some(topic) = self.context.topic(Role::Log) else { return Ok(()) };
+        let began = self.context.now();
         let offset = admin.committed_offset(group, (topic.name.as_str(), 0), true).await?;
         let (observer, began, ended) = match backup {
             Some((name, taken)) => (name, taken.start, taken.end),
-            None => ("the coordinator", began, self.now()),
+            None => ("the coordinator", began, self.context.now()),
         };
-        self.note(&Event::OffsetRead {
+        self.context.record(&Event::OffsetRead {
             observer: observer.to_owned(),
             group: group.to_owned(),
-            place: topic.place(0),
+            place: topic.partition(0),
             began,
             ended,
             offset: offset.map(|offset| offset.0),

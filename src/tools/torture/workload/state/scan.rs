@@ -1,6 +1,6 @@
 //! Reads one replica as a `read_committed` consumer would, if that replica were the leader.
 
-use super::Topic;
+use super::shared::Topic;
 use crate::check::Row;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;

@@ -1,11 +1,12 @@
 //! Clients of the tiered topics: they watch the tier's offsets, read uncommitted, and seek by time.
 
-use super::super::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Leader, Tiering};
+use super::context::Context;
 use super::readers::bounds;
 use super::scan::Replica;
-use super::{PARTITIONS, Role, Run, Topic};
+use super::shared::{PARTITIONS, Role, Topic};
 use crate::chance::take;
 use crate::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
+use crate::workload::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Leader, Tiering};
 use purlin_base::env::rng::Seeded;
 use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_client_core::{Cluster, Error};
@@ -13,43 +14,48 @@ use purlin_client_core::{Cluster, Error};
 /// Look-ups by time after each uncommitted read.
 const SEEKS: usize = 4;
 
-impl Run {
-    pub(super) fn tiered_topics(&self) -> Vec<Topic> {
-        self.topics().into_iter().filter(|topic| topic.is_tiered).collect()
+/// Watches and reads the tiered topics.
+pub(super) struct TierClient {
+    context: Context,
+}
+
+impl TierClient {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone() }
     }
 
     /// Tiers the unlimited topic once it has a few segments.
     pub(super) async fn enable_late(self, tiering: Tiering) {
-        let topic = Resource::Topic(self.name(Role::Log));
+        let topic = Resource::Topic(self.context.name(Role::Log));
         let changes = tiering.configs().map(|(key, to)| ConfigChange::Set(key.into(), to.into()));
-        let mut goes_on = self.rest(4_000).await;
+        let mut goes_on = self.context.sleep_unless_over(4_000).await;
         loop {
-            if let Ok(admin) = self.admin().await
+            if let Ok(admin) = self.context.admin().await
                 && admin.alter_configs(&topic, &changes, false).await.is_ok()
             {
-                return self.reached("existing topic tiered");
+                return self.context.record_reached("existing topic tiered");
             }
             // The last attempt comes after all faults.
             if !goes_on {
                 return;
             }
-            goes_on = self.rest(500).await;
+            goes_on = self.context.sleep_unless_over(500).await;
         }
     }
 
     pub(super) async fn watch_tiers(self) {
-        while self.rest(700).await {
-            let Ok(cluster) = self.world.cluster("torture-state").await else { continue };
-            for topic in self.tiered_topics() {
+        while self.context.sleep_unless_over(700).await {
+            let Ok(cluster) = self.context.world.cluster("torture-state").await else { continue };
+            for topic in self.context.tiered_topics() {
                 for index in 0..PARTITIONS {
                     // A leader that does not respond is left for the next round.
-                    let _ = self.note_offsets(&cluster, &topic, index).await;
+                    let _ = self.record_offsets(&cluster, &topic, index).await;
                 }
             }
         }
     }
 
-    async fn note_offsets(
+    async fn record_offsets(
         &self,
         cluster: &Cluster,
         topic: &Topic,
@@ -58,10 +64,10 @@ impl Run {
         let leader = Leader::of(cluster, &topic.name, index).await?;
         // The model relies on this order.
         let offsets = TierOffsets {
-            place: topic.place(index),
+            place: topic.partition(index),
             node: leader.node.0,
             leader_epoch: leader.epoch.0,
-            began: self.now(),
+            began: self.context.now(),
             log_start: leader.offset(LOG_START).await?,
             local_start: leader.offset(LOCAL_START).await?,
             pending: leader.offset(FIRST_PENDING).await?,
@@ -70,23 +76,23 @@ impl Run {
             later_log_start: leader.offset(LOG_START).await?,
         };
         if (1..offsets.local_start).contains(&offsets.later_log_start) {
-            self.reached(match topic.role {
+            self.context.record_reached(match topic.role {
                 Role::Expiring => "remote records expired",
                 _ => "remote records deleted",
             });
         }
-        self.note(&Event::Tier(offsets));
+        self.context.record(&Event::Tier(offsets));
         Ok(())
     }
 
     pub(super) async fn seek_often(self) {
-        let mut chance = self.chance();
-        while self.rest(2_000).await {
-            let topic = take(&mut self.tiered_topics(), &mut chance);
+        let mut chance = self.context.chance();
+        while self.context.sleep_unless_over(2_000).await {
+            let topic = take(&mut self.context.tiered_topics(), &mut chance);
             let index = take(&mut Vec::from_iter(0..PARTITIONS), &mut chance);
             let outcome = self.read_and_seek(&topic, index, &mut chance).await;
             if let Err(error @ Error::Corrupt { .. }) = outcome {
-                self.world.recorder.fault(CORRUPT_READ, error.to_string(), true);
+                self.context.world.recorder.fault(CORRUPT_READ, error.to_string(), true);
             }
         }
     }
@@ -98,22 +104,22 @@ impl Run {
         index: i32,
         chance: &mut Seeded,
     ) -> Result<(), Error> {
-        let cluster = self.world.cluster("torture-state").await?;
-        let place = topic.place(index);
-        let began = self.now();
+        let cluster = self.context.world.cluster("torture-state").await?;
+        let place = topic.partition(index);
+        let began = self.context.now();
         let leader = Leader::of(&cluster, &topic.name, index).await?;
         let local_start = leader.offset(LOCAL_START).await?;
         let replica = Replica::on(&cluster, leader.node, topic, index).await?.uncommitted();
         let scan = replica.scan(&bounds(&cluster, &place).await?).await?;
         if scan.start < local_start {
-            self.reached("remote records read uncommitted");
+            self.context.record_reached("remote records read uncommitted");
         }
-        self.note(&Event::ReadUncommitted(Reading {
+        self.context.record(&Event::ReadUncommitted(Reading {
             observer: format!("node {}", leader.node),
             source: Source::Leader,
             place: place.clone(),
             began,
-            ended: self.now(),
+            ended: self.context.now(),
             start: scan.start,
             end: scan.end,
             records: scan.records,
@@ -124,14 +130,14 @@ impl Run {
             let found = leader.offset(timestamp).await?;
             let start = leader.offset(LOG_START).await?;
             if (start..local_start).contains(&found) {
-                self.reached("remote record found by time");
+                self.context.record_reached("remote record found by time");
             }
             // Only these two records can contradict the result.
             let kept = || scan.timestamps.iter().copied().filter(|(offset, _)| *offset >= start);
             let first = kept().find(|(_, time)| *time >= timestamp);
             let records =
                 first.into_iter().chain(kept().find(|record| record.0 == found)).collect();
-            self.note(&Event::Sought { place: place.clone(), timestamp, found, records });
+            self.context.record(&Event::Sought { place: place.clone(), timestamp, found, records });
         }
         Ok(())
     }

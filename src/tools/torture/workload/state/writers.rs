@@ -1,9 +1,13 @@
 //! Clients that write keys and tombstones, alone and in transactions, and commit offsets.
 
-use super::super::driver::DELIVERY_MS_MAX;
-use super::super::{CLIENT_TIMEOUT_MS, REST, producer_options, txn};
-use super::{Feature, PARTITIONS, Role, Run, Topic};
+use super::context::Context;
+use super::operator::TopicOperator;
+use super::shared::{PARTITIONS, Role, Tombstone, Topic};
+use super::swarm::Feature;
 use crate::check::{Event, PartitionIncarnation};
+use crate::workload::driver::DELIVERY_MS_MAX;
+use crate::workload::options::{CLIENT_TIMEOUT_MS, RETRY_BACKOFF, producer_options};
+use crate::workload::txn;
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
@@ -27,19 +31,8 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// that was lost or has returned stays visible.
 const HOT_MS: i64 = 4_000;
 
-/// Commits go to a new group this often, which keeps each group's history short.
-const GROUP_MS: i64 = 30_000;
-
 /// Bursts of a writer per second, for each thousand of `--rate`.
 const BURSTS_PER_THOUSAND: u64 = 12;
-
-/// An acknowledged tombstone.
-#[derive(Debug)]
-pub(super) struct Tombstone {
-    pub(super) place: PartitionIncarnation,
-    pub(super) key: u64,
-    pub(super) offset: i64,
-}
 
 /// A write that is in the history.
 struct Write {
@@ -49,7 +42,17 @@ struct Write {
     deletes: Option<u64>,
 }
 
-impl Run {
+/// Writes records, transactions and offset commits.
+pub(crate) struct Writer {
+    context: Context,
+    operator: TopicOperator,
+}
+
+impl Writer {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone(), operator: TopicOperator::new(context) }
+    }
+
     /// Draws a record, and notes it as sent.
     fn draw(
         &self,
@@ -58,16 +61,16 @@ impl Run {
         transaction: Option<u64>,
         chance: &mut Seeded,
     ) -> (Write, ProducerRecord) {
-        let hot_keys = self.state.swarm.hot_keys;
-        let first_hot = (self.now() / HOT_MS).unsigned_abs() * hot_keys;
+        let hot_keys = self.context.state.swarm.hot_keys;
+        let first_hot = (self.context.now() / HOT_MS).unsigned_abs() * hot_keys;
         let is_cold = first_hot > 0 && chance.chance(25);
         let key =
             if is_cold { chance.below(first_hot) } else { first_hot + chance.below(hot_keys) };
         let tombstone =
-            self.has(Feature::Tombstones) && chance.chance(if is_cold { 70 } else { 20 });
-        let id = self.next_id();
-        let place = topic.place(index);
-        self.note(&Event::Sent { place: place.clone(), id, key, tombstone, transaction });
+            self.context.has(Feature::Tombstones) && chance.chance(if is_cold { 70 } else { 20 });
+        let id = self.context.next_id();
+        let place = topic.partition(index);
+        self.context.record(&Event::Sent { place: place.clone(), id, key, tombstone, transaction });
         let text = Bytes::from(id.to_string());
         let record = ProducerRecord {
             topic: Arc::from(topic.name.as_str()),
@@ -84,11 +87,11 @@ impl Run {
     async fn acknowledge(&self, write: Write, delivery: Delivery) -> Option<i64> {
         let stored = delivery.wait().await.ok();
         let Some(offset) = stored.map(|stored| stored.offset.0).filter(|at| *at >= 0) else {
-            self.reached("write indeterminate");
+            self.context.record_reached("write indeterminate");
             return None;
         };
-        self.note(&Event::Acknowledged { id: write.id, offset });
-        let mut known = self.known();
+        self.context.record(&Event::Acknowledged { id: write.id, offset });
+        let mut known = self.context.known();
         known.has_written = true;
         if let Some(key) = write.deletes {
             known.tombstones.insert(write.id, Tombstone { place: write.place, key, offset });
@@ -98,7 +101,7 @@ impl Run {
 
     async fn producer(&self, delivery_timeout_ms: u64) -> Result<Producer, Error> {
         let options = ProducerOptions { linger_ms: 0, ..producer_options(delivery_timeout_ms) };
-        Producer::start(self.world.cluster("torture-state").await?, options).await
+        Producer::start(self.context.world.cluster("torture-state").await?, options).await
     }
 
     /// Writes one record to each of these partitions. Returns their offsets, if all were stored.
@@ -124,9 +127,10 @@ impl Run {
     /// Waits for `periods` intervals between bursts, and for the end of a pause. Returns false once
     /// the run is over.
     async fn pace(&self, periods: u64) -> bool {
-        let period_ms = (1_000_000 / BURSTS_PER_THOUSAND / self.world.load.rate.max(1)).min(1_000);
-        while self.rest(periods * period_ms).await {
-            if self.now() >= self.known().paused_until {
+        let period_ms =
+            (1_000_000 / BURSTS_PER_THOUSAND / self.context.world.load.rate.max(1)).min(1_000);
+        while self.context.sleep_unless_over(periods * period_ms).await {
+            if self.context.now() >= self.context.known().paused_until {
                 return true;
             }
         }
@@ -135,46 +139,46 @@ impl Run {
 
     /// Pauses the writers for `ms` milliseconds from now.
     pub(crate) fn pause_writers(&self, ms: i64) {
-        self.known().paused_until = self.now() + ms;
+        self.context.known().paused_until = self.context.now() + ms;
     }
 
     /// A producer that is connected to every leader.
     pub(crate) async fn connected_producer(&self) -> Option<Producer> {
         let producer = self.producer(DELIVERY_MS_MAX).await.ok()?;
-        let mut chance = self.chance();
-        for topic in self.lasting_topics() {
+        let mut chance = self.context.chance();
+        for topic in self.context.permanent_topics() {
             self.burst(&producer, &topic, (0..PARTITIONS).collect(), &mut chance).await?;
         }
         Some(producer)
     }
 
     /// Sends several batches to every partition, and waits for no response.
-    pub(crate) async fn write_blindly(&self, producer: &Producer) {
-        let mut chance = self.chance();
+    pub(crate) async fn write_without_waiting(&self, producer: &Producer) {
+        let mut chance = self.context.chance();
         for _ in 0..4 {
-            for topic in self.lasting_topics() {
+            for topic in self.context.permanent_topics() {
                 for index in 0..PARTITIONS {
                     let (_, record) = self.draw(&topic, index, None, &mut chance);
                     // The write stays indeterminate either way.
                     let _ = producer.send(record).await;
                 }
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Writes to one topic until the run is over.
     pub(super) async fn write(self, role: Role) {
-        let mut chance = self.chance();
-        let mut recreate_at = self.now() + 10_000;
-        while self.rest(100).await {
-            if role == Role::Recreated && self.now() >= recreate_at {
-                self.recreate().await;
-                recreate_at = self.now() + 5_000 + chance.below(15_000).cast_signed();
+        let mut chance = self.context.chance();
+        let mut recreate_at = self.context.now() + 10_000;
+        while self.context.sleep_unless_over(100).await {
+            if role == Role::Recreated && self.context.now() >= recreate_at {
+                self.operator.recreate().await;
+                recreate_at = self.context.now() + 5_000 + chance.below(15_000).cast_signed();
             }
-            let Some(topic) = self.topic(role) else { continue };
+            let Some(topic) = self.context.topic(role) else { continue };
             let Ok(producer) = self.producer(DELIVERY_MS_MAX).await else { continue };
-            let Ok(admin) = self.admin().await else { continue };
+            let Ok(admin) = self.context.admin().await else { continue };
             while self.pace(1).await {
                 let partitions = (0..=chance.below(6)).map(|_| partition(&mut chance)).collect();
                 let Some(offsets) = self.burst(&producer, &topic, partitions, &mut chance).await
@@ -183,12 +187,12 @@ impl Run {
                 };
                 if let Some(offset) = offsets.get(&0)
                     && role == Role::Log
-                    && self.has(Feature::Offsets)
+                    && self.context.has(Feature::Offsets)
                     && chance.chance(25)
                 {
-                    self.commit_offset(&admin, topic.place(0), *offset).await;
+                    self.commit_offset(&admin, topic.partition(0), *offset).await;
                 }
-                if role == Role::Recreated && self.now() >= recreate_at {
+                if role == Role::Recreated && self.context.now() >= recreate_at {
                     break;
                 }
             }
@@ -197,8 +201,8 @@ impl Run {
 
     /// Writes to every partition until each has acknowledged a record. False if `until` comes first.
     pub(crate) async fn write_everywhere(&self, until: Instant) -> bool {
-        let mut chance = self.chance();
-        let mut left = self.lasting_topics();
+        let mut chance = self.context.chance();
+        let mut left = self.context.permanent_topics();
         while let Some(topic) = left.last() {
             if let Ok(producer) = self.producer(CLIENT_TIMEOUT_MS).await {
                 let partitions = (0..PARTITIONS).collect();
@@ -210,26 +214,21 @@ impl Run {
             if Instant::now() >= until {
                 return false;
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         true
     }
 
     fn group(&self, kind: &str) -> String {
-        format!("{}-{kind}{}", self.world.name, self.group_suffix())
-    }
-
-    /// The suffix of the names of the groups that commit now.
-    pub(super) fn group_suffix(&self) -> String {
-        format!("-{}", self.now() / GROUP_MS)
+        format!("{}-{kind}{}", self.context.world.name, self.context.group_suffix())
     }
 
     async fn commit_offset(&self, admin: &Admin, place: PartitionIncarnation, offset: i64) {
-        let id = self.next_id();
+        let id = self.context.next_id();
         let group = self.group("plain");
-        self.known().groups.insert(group.clone());
+        self.context.known().groups.insert(group.clone());
         let offsets = BTreeMap::of([((place.topic.clone(), place.index), Offset(offset))]);
-        self.note(&Event::OffsetSent {
+        self.context.record(&Event::OffsetSent {
             id,
             group: group.clone(),
             place,
@@ -237,24 +236,25 @@ impl Run {
             transaction: None,
         });
         if admin.commit(&group, &offsets).await.is_ok() {
-            self.note(&Event::OffsetAcknowledged(id));
+            self.context.record(&Event::OffsetAcknowledged(id));
         }
     }
 
     /// Runs the transactions of one transactional id until the run is over.
     pub(super) async fn transact(self, slot: u32) {
-        let mut chance = self.chance();
+        let mut chance = self.context.chance();
         let name = format!("state-{slot}");
         loop {
             let version =
                 if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
             // This also ends the transaction that the last producer left open.
-            let producer = txn::init(&self.world, &name, version, TRANSACTION_TIMEOUT).await;
-            if self.world.is_over() {
+            let producer =
+                txn::init(&self.context.world, &name, version, TRANSACTION_TIMEOUT).await;
+            if self.context.world.is_over() {
                 return;
             }
             let Ok(mut producer) = producer else {
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             };
             while self.pace(2).await {
@@ -272,52 +272,54 @@ impl Run {
         slot: u32,
         chance: &mut Seeded,
     ) -> Option<()> {
-        let transaction = self.next_id();
+        let transaction = self.context.next_id();
         producer.begin().await.ok()?;
         for _ in 0..=chance.below(4) {
             let role = match chance.below(4) {
                 0 => Role::Log,
                 1 => Role::Mixed,
-                2 if self.world.load.tiering.is_some() => Role::Log,
+                2 if self.context.world.load.tiering.is_some() => Role::Log,
                 _ => Role::Table,
             };
-            let topic = self.topic(role)?;
+            let topic = self.context.topic(role)?;
             let index = partition(chance);
             let (write, record) = self.draw(&topic, index, Some(transaction), chance);
             let offset = self.acknowledge(write, producer.send(record).await.ok()?).await?;
-            if role == Role::Log && index == 0 && self.has(Feature::Offsets) {
-                let id = self.next_id();
+            if role == Role::Log && index == 0 && self.context.has(Feature::Offsets) {
+                let id = self.context.next_id();
                 let group = self.group(&format!("slot{slot}"));
-                self.known().transactional_groups.insert(group.clone());
+                self.context.known().transactional_groups.insert(group.clone());
                 let mut offsets = GroupOffsets::new(group.clone());
                 offsets.set(&topic.name, index, Offset(offset));
-                let place = topic.place(index);
+                let place = topic.partition(index);
                 let transaction = Some(transaction);
-                self.note(&Event::OffsetSent { id, group, place, offset, transaction });
+                self.context.record(&Event::OffsetSent { id, group, place, offset, transaction });
                 producer.send_offsets(&offsets).await.ok()?;
-                self.note(&Event::OffsetAcknowledged(id));
+                self.context.record(&Event::OffsetAcknowledged(id));
             }
         }
         if chance.chance(10) {
             // Its records and its marker end up in different segments, snapshots or leader epochs.
-            self.rest(chance.below(3_000)).await;
+            self.context.sleep_unless_over(chance.below(3_000)).await;
         }
         match chance.below(100) {
             0..4 => {
-                self.reached("transaction abandoned");
+                self.context.record_reached("transaction abandoned");
                 None
             }
             4..40 => {
-                self.reached("transaction aborted");
+                self.context.record_reached("transaction aborted");
                 producer.abort().await.ok()
             }
             _ => {
-                self.note(&Event::Committing(transaction));
+                self.context.record(&Event::Committing(transaction));
                 let result = producer.commit().await;
                 match &result {
-                    Ok(()) => self.note(&Event::Committed(transaction)),
-                    Err(TransactionError::Abortable(_)) => self.note(&Event::Aborted(transaction)),
-                    Err(_) => self.reached("commit indeterminate"),
+                    Ok(()) => self.context.record(&Event::Committed(transaction)),
+                    Err(TransactionError::Abortable(_)) => {
+                        self.context.record(&Event::Aborted(transaction))
+                    }
+                    Err(_) => self.context.record_reached("commit indeterminate"),
                 }
                 result.ok()
             }

@@ -8,8 +8,9 @@
 mod counter;
 mod process;
 
+use super::World;
 use super::driver::DELIVERY_MS_MAX;
-use super::{REST, World, producer_options};
+use super::options::{RETRY_BACKOFF, producer_options};
 use crate::history::Kind;
 use counter::Counter;
 use process::{Client, Outcome};
@@ -54,7 +55,7 @@ pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
     loop {
         match attempt().await {
             Err(error) if !error.is_retriable() => return Err(error),
-            Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
+            Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_BACKOFF).await,
             // A cluster that stays unavailable shows as an idle workload.
             _ => return Ok(()),
         }
@@ -86,7 +87,7 @@ pub(super) async fn live(world: Arc<World>, number: u32) {
     let mut in_doubt: Option<Outcome> = None;
     while !slot.world.is_over() {
         let Ok(client) = Client::start(&slot).await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             continue;
         };
         if let Some(outcome) = in_doubt.take() {

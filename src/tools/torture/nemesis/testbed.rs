@@ -1,0 +1,308 @@
+//! The cluster under test, with the operations and queries that all families of faults build on.
+
+use super::bucket::BucketFaults;
+use super::{FaultKind, Scenario, Who};
+use crate::check::DOWN;
+use crate::child::Running;
+use crate::disk::Cut;
+use crate::note::State;
+use crate::recorder::Recorder;
+use crate::routine::Routine;
+use crate::site::{Error, Node, Site};
+use crate::workload::state::Tools;
+use crate::workload::{self, World};
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::NodeId;
+use purlin_client_core::Admin;
+use purlin_client_core::cluster::PartitionInfo;
+use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long replicas may take to be in sync again when nothing is broken.
+pub(super) const SYNC_MAX: Duration = Duration::from_secs(60);
+
+/// Bytes that a full disk has room for.
+pub(super) const FULL_DISK_BYTES: u64 = 1;
+
+/// `errno` of a sync that fails: EIO.
+pub(super) const IO_ERROR: i32 = 5;
+
+/// A minority fault lasts at least this long, so that the cluster has to react to it.
+pub(super) const HOLD_MIN: Duration = Duration::from_secs(10);
+
+/// The chance that another fault comes with one of the bucket, in percent.
+const OVERLAP_CHANCE: u64 = 50;
+
+/// The faults that a run may inject.
+#[derive(Debug, Clone)]
+pub(crate) struct Plan {
+    /// The single faults. [`FaultKind::lacks`] must report no missing requirement for them.
+    pub(crate) kinds: Vec<FaultKind>,
+    pub(crate) scenarios: Vec<Scenario>,
+    /// Planned work instead of faults, and what runs its commands.
+    pub(crate) routine: Option<(Routine, Tools)>,
+    pub(crate) whom: Vec<Who>,
+    /// How long a fault lasts, about.
+    pub(crate) interval: Duration,
+    /// Ends the faults early when it begins.
+    pub(crate) stop: Shutdown,
+}
+
+/// The nodes of a run, its history, and the plan and random generator of its faults.
+#[derive(Debug)]
+pub(crate) struct Testbed {
+    pub(crate) site: Site,
+    pub(super) world: Arc<World>,
+    pub(super) recorder: Arc<Recorder>,
+    /// The random generator of the next or current fault.
+    pub(super) chance: Seeded,
+    pub(super) plan: Plan,
+    /// A bucket fault may overlap a fault of any other family.
+    pub(super) bucket: BucketFaults,
+}
+
+impl Testbed {
+    pub(super) fn new(site: Site, world: Arc<World>, seed: u64, plan: Plan) -> Self {
+        let recorder = Arc::clone(&world.recorder);
+        Self {
+            site,
+            world,
+            recorder,
+            chance: Seeded::new(seed),
+            plan,
+            bucket: BucketFaults::default(),
+        }
+    }
+
+    /// Whether the run ends before its time.
+    pub(super) fn is_over(&self) -> bool {
+        self.plan.stop.has_begun() || self.recorder.is_full()
+    }
+
+    /// Waits for about `percent` percent of the fault interval, but not past `until`.
+    pub(super) async fn pause(&mut self, until: Instant, percent: u64) {
+        let interval = self.plan.interval;
+        let most_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX) * percent / 100;
+        let wait = Duration::from_millis(most_ms / 2 + self.chance.below(most_ms + 1));
+        let wait = wait.min(until.saturating_duration_since(Instant::now()));
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            () = self.plan.stop.wait() => {}
+        }
+    }
+
+    /// Starts nodes that are down, and records a finding for any that had not stopped in time.
+    pub(super) async fn launch(&mut self, numbers: &[usize]) -> Result<(), Error> {
+        for stuck in self.site.launch(numbers).await? {
+            self.recorder.fault(DOWN, stuck, true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn slow_disks(&mut self, nodes: &[usize], delay: Duration) {
+        self.site.on_disks(nodes, |disk| disk.slow_syncs(delay));
+    }
+
+    /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can.
+    pub(super) async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
+        self.restart_exited_nodes().await?;
+        if self.chance.chance(50) {
+            return self.site.kill(nodes).await;
+        }
+        let seed = self.chance.next_u64();
+        self.site.cut_power(nodes, |node| Cut::Seeded(seed.wrapping_add(node as u64))).await
+    }
+
+    /// Crashes all nodes at a moment when every replica is in sync. False if none comes.
+    pub(super) async fn outage(&mut self) -> Result<bool, Error> {
+        if !workload::write_all(&self.world, SYNC_MAX).await || !self.wait_in_sync().await {
+            return Ok(false);
+        }
+        self.crash(&self.site.numbers()).await?;
+        Ok(true)
+    }
+
+    pub(super) async fn heal_all(&mut self) -> Result<(), Error> {
+        self.restart_exited_nodes().await?;
+        self.bucket.heal(&self.site, &self.recorder);
+        self.site.links.heal()?;
+        let numbers = self.site.numbers();
+        for number in &numbers {
+            self.site.set_clock(*number, 0)?;
+            if let Some(disk) = self.site.disk(*number) {
+                disk.set_capacity(None);
+                disk.slow_syncs(Duration::ZERO);
+                disk.hang_syncs(false);
+                disk.lift_faults();
+            }
+            if let Some(node) = self.site.node(*number).filter(|node| node.state == State::Paused) {
+                node.resume()?;
+            }
+        }
+        self.launch(&numbers).await
+    }
+
+    /// Records a finding for each node that exited by itself, and restarts it.
+    pub(super) async fn restart_exited_nodes(&mut self) -> Result<(), Error> {
+        let mut fallen = Vec::new();
+        for node in &mut self.site.nodes {
+            if node.state != State::Down && !node.runs()? {
+                self.recorder.fault(DOWN, node.last_words("ended by itself"), true);
+                node.kill()?;
+                fallen.push(node.number);
+            }
+        }
+        self.launch(&fallen).await
+    }
+
+    /// In a run with bucket faults, may start one that lasts until [`BucketFaults::heal`].
+    pub(super) fn overlap_bucket_fault(&mut self, progress: &mut impl FnMut(&str)) {
+        if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
+            let name = Scenario::Bucket.name();
+            let what = self.bucket.start(&self.site, &self.recorder, &mut self.chance);
+            self.recorder.fault(name, &what, true);
+            progress(&format!("{name}, during the next fault: {what}"));
+            self.bucket.set_overlapping(what);
+        }
+    }
+
+    pub(super) fn id_of(&self, number: usize) -> String {
+        self.node_id(number).to_string()
+    }
+
+    pub(super) fn node_id(&self, number: usize) -> NodeId {
+        let node = self.site.nodes.iter().find(|node| node.number == number);
+        NodeId(node.map_or(0, |node| node.id))
+    }
+
+    pub(super) fn all_but(&self, number: usize) -> Vec<usize> {
+        self.site.numbers().into_iter().filter(|node| *node != number).collect()
+    }
+
+    pub(super) async fn admin(&self) -> Option<Admin> {
+        self.world.admin("torture-nemesis").await.ok()
+    }
+
+    /// Runs a `purlin` command against the cluster, as an operator would. Returns whether it
+    /// succeeded, which it need not during a fault.
+    pub(super) async fn run_command(&self, words: &[&str]) -> Result<bool, Error> {
+        self.run_command_into(words, Stdio::null()).await
+    }
+
+    /// Runs a command with `--force`, if the binary has that flag, because the command would
+    /// otherwise refuse during another fault.
+    pub(super) async fn run_forced(&self, words: &[&str]) -> Result<bool, Error> {
+        let mut forced = words.to_vec();
+        forced.extend(["--force", "--help"]);
+        let has_flag = self.run_command(&forced).await?;
+        forced.truncate(words.len() + usize::from(has_flag));
+        self.run_command(&forced).await
+    }
+
+    pub(super) async fn run_command_into(
+        &self,
+        words: &[&str],
+        stdout: Stdio,
+    ) -> Result<bool, Error> {
+        let mut command = Command::new(self.site.binary());
+        command.args(words).args(["-b", &self.site.addresses().join(",")]);
+        command.envs(self.site.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
+        command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
+        let mut running = Running(command.spawn()?);
+        let begun = Instant::now();
+        while begun.elapsed() < SYNC_MAX {
+            if let Some(status) = running.0.try_wait()? {
+                return Ok(status.success());
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(false)
+    }
+
+    /// The numbers of the nodes that vote. It is empty if the quorum cannot be described.
+    pub(super) async fn voters(&self) -> Vec<usize> {
+        let Some(admin) = self.admin().await else { return Vec::new() };
+        let quorum = admin.describe_quorum().await;
+        let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
+        voters.iter().filter_map(|voter| self.site.number_of(voter.id.0)).collect()
+    }
+
+    /// The leader epoch of each main partition, by name. It is empty if no node responds.
+    pub(super) async fn leader_epochs(&self) -> BTreeMap<String, i32> {
+        let mut epochs = BTreeMap::new();
+        let Some(admin) = self.admin().await else { return epochs };
+        let Ok(topics) = admin.all_topics().await else { return epochs };
+        for (name, topic) in
+            topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
+        {
+            // A node without a quorum shows old epochs.
+            for (index, one) in
+                topic.partitions.iter().enumerate().filter(|(_, p)| !p.is_read_only())
+            {
+                epochs.insert(format!("{name}-{index}"), one.leader_epoch.0);
+            }
+        }
+        epochs.retain(|_, epoch| *epoch >= 0);
+        epochs
+    }
+
+    /// Waits until every replica is in sync. Returns false after `SYNC_MAX`.
+    pub(super) async fn wait_in_sync(&self) -> bool {
+        let until = Instant::now() + SYNC_MAX;
+        while Instant::now() < until {
+            let is_whole =
+                |one: &PartitionInfo| one.leader.is_some() && one.isr.len() == one.replicas.len();
+            if self.every_partition(is_whole).await {
+                return true;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        false
+    }
+
+    /// Whether each partition has an in-sync replica outside these nodes, which are down.
+    pub(super) async fn has_isr_outside(&self, numbers: &[usize]) -> bool {
+        let hit: Vec<NodeId> = self
+            .site
+            .nodes
+            .iter()
+            .filter(|node| numbers.contains(&node.number))
+            .map(|node| NodeId(node.id))
+            .collect();
+        self.every_partition(|one| one.isr.iter().any(|node| !hit.contains(node))).await
+    }
+
+    /// Whether a majority of the metadata voters still runs if this node never returns. A node that
+    /// was lost earlier may still be a voter, because its removal is slow or has failed.
+    pub(super) async fn quorum_survives_without(&self, number: usize) -> bool {
+        let Some(admin) = self.admin().await else { return false };
+        let Ok(quorum) = admin.describe_quorum().await else { return false };
+        let stays = |id: NodeId| {
+            let mut nodes = self.site.nodes.iter();
+            nodes.any(|node| node.id == id.0 && node.number != number && node.state == State::Up)
+        };
+        let staying = quorum.voters.iter().filter(|voter| stays(voter.id)).count();
+        staying > quorum.voters.len() / 2
+    }
+
+    /// Whether `is_so` holds for every partition. False if the metadata cannot be read.
+    pub(super) async fn every_partition(&self, is_so: impl Fn(&PartitionInfo) -> bool) -> bool {
+        let Some(admin) = self.admin().await else { return false };
+        let Ok(topics) = admin.all_topics().await else { return false };
+        topics.topics.values().flat_map(|topic| &topic.partitions).all(is_so)
+    }
+
+    /// Kills, stops or pauses the nodes. Other kinds of fault send no signal.
+    pub(super) async fn signal(&mut self, kind: FaultKind, nodes: &[usize]) -> Result<(), Error> {
+        match kind {
+            FaultKind::Kill => self.site.kill(nodes).await?,
+            FaultKind::Stop => self.site.on_nodes(nodes, Node::terminate)?,
+            FaultKind::Pause => self.site.on_nodes(nodes, Node::pause)?,
+            _ => {}
+        }
+        Ok(())
+    }
+}

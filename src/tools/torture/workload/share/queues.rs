@@ -1,0 +1,55 @@
+//! The queues of a run, whose features the seed draws, and the counters that their clients share.
+
+use crate::check::share::events::Queue;
+use purlin_base::env::rng::Seeded;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::time::Instant;
+
+pub(super) const QUEUES: u8 = 3;
+
+/// What the processes of the workload share.
+#[derive(Debug)]
+pub(crate) struct Share {
+    pub(super) queues: Vec<Queue>,
+    pub(super) begun: Instant,
+    pub(super) ids: AtomicU64,
+    pub(super) has_accepted: AtomicBool,
+    /// Whether the cluster supports delayed jobs and redrives, which older releases lack.
+    pub(super) has_waiting_jobs: AtomicBool,
+}
+
+impl Share {
+    /// Draws the features of the queues. The first always has key order, and the second never.
+    /// Neither is compacted, because compaction would excuse missing records.
+    pub(crate) fn draw(seed: u64) -> Arc<Self> {
+        let mut chance = Seeded::new(seed.rotate_left(17));
+        let queue = |number| Queue {
+            number,
+            lock_ms: 2_000 << chance.below(2),
+            delivery_limit: 3 + i16::from(chance.chance(50)),
+            backoff_ms: if chance.chance(60) { 100 << chance.below(3) } else { 0 },
+            is_ordered: number == 0 || number > 1 && chance.chance(50),
+            is_compacted: number > 1 && chance.chance(75),
+            has_transactions: chance.chance(60),
+            copies_records: chance.chance(50),
+            has_waiting_jobs: true,
+        };
+        Arc::new(Self {
+            queues: (0..QUEUES).map(queue).collect(),
+            begun: Instant::now(),
+            ids: AtomicU64::new(1),
+            has_accepted: AtomicBool::new(false),
+            has_waiting_jobs: AtomicBool::new(false),
+        })
+    }
+
+    /// Describes each queue in a line of progress output.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
+        self.queues.iter().map(|queue| format!("share: {queue:?}"))
+    }
+
+    pub(in crate::workload) fn has_accepted(&self) -> bool {
+        self.has_accepted.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs `purlin cluster verify` during the run and after it. Replicas that are in sync must not differ.
+
+use super::context::Context;
+use crate::check::{AUDIT_ALARM, UNHEALTHY};
+use std::time::{Duration, Instant};
+
+/// How long the last audit may take to compare all replicas.
+const AUDIT_MAX: Duration = Duration::from_secs(90);
+
+/// What `purlin cluster verify` said.
+enum Audit {
+    Passed,
+    /// The binary has no such command.
+    Unsupported,
+    /// Replicas differ.
+    Alarm(String),
+    /// It could not compare all replicas.
+    Incomplete(String),
+}
+
+/// Compares the replicas with `purlin cluster verify`.
+pub(super) struct Auditor {
+    context: Context,
+}
+
+impl Auditor {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { context: context.clone() }
+    }
+
+    /// Audits the replicas regularly. Those in sync must never differ, even after corruption,
+    /// because a reader could see the difference before an audit does.
+    pub(super) async fn audit_often(self) {
+        while self.context.sleep_unless_over(10_000).await {
+            match self.audit().await {
+                Audit::Unsupported => return,
+                Audit::Alarm(said) => {
+                    let what = format!("`cluster verify` raised an alarm: {said}");
+                    self.context.world.recorder.fault(AUDIT_ALARM, what, true);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Runs the last audit, which must pass now that all faults are healed.
+    pub(super) async fn audit_finally(&self) {
+        let until = Instant::now() + AUDIT_MAX;
+        loop {
+            match self.audit().await {
+                Audit::Passed | Audit::Unsupported => return,
+                Audit::Incomplete(_) if Instant::now() < until => {}
+                Audit::Incomplete(said) => {
+                    let what = format!("`cluster verify` does not finish after all faults: {said}");
+                    return self.context.world.recorder.fault(UNHEALTHY, what, true);
+                }
+                Audit::Alarm(said) => {
+                    let what = format!("`cluster verify` fails after all faults: {said}");
+                    return self.context.world.recorder.fault(AUDIT_ALARM, what, true);
+                }
+            }
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    }
+
+    async fn audit(&self) -> Audit {
+        let tools = &self.context.state.tools;
+        let done = tools.on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
+        let differs = |report: serde_json::Value| {
+            let mut rows = report.as_array().into_iter().flatten();
+            rows.any(|row| row["status"] == "diverged" || row["status"] == "disputed")
+        };
+        let (state, audit) = match done.code {
+            Some(0) => ("audit passed", Audit::Passed),
+            Some(2) => return Audit::Unsupported,
+            _ if done.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(done.said())),
+            _ => ("audit incomplete", Audit::Incomplete(done.said())),
+        };
+        self.context.record_reached(state);
+        audit
+    }
+}

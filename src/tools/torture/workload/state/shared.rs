@@ -1,0 +1,95 @@
+//! The topics of the workload `state`, and what its processes know of them.
+
+use super::standby_cluster::Standby;
+use super::{Swarm, Tools};
+use crate::check::PartitionIncarnation;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{NodeId, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+/// The partitions of each topic.
+pub(super) const PARTITIONS: i32 = 2;
+
+/// A margin for the different rounding of the history's clock and the wall clock.
+pub(super) const ROUNDING_MS: i64 = 10;
+
+/// What a topic is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// A compacted topic.
+    Table,
+    /// A compacted topic whose records can also be deleted.
+    Mixed,
+    /// The unlimited topic, which keeps every record that no client deletes.
+    Log,
+    Expiring,
+    /// A compacted topic that its only writer deletes and creates again.
+    Recreated,
+}
+
+impl Role {
+    pub(super) fn is_compacted(self) -> bool {
+        matches!(self, Self::Table | Self::Mixed | Self::Recreated)
+    }
+}
+
+/// One incarnation of a topic.
+#[derive(Debug, Clone)]
+pub(super) struct Topic {
+    pub(super) role: Role,
+    pub(super) name: String,
+    pub(super) id: TopicId,
+    /// Whether it is tiered, or will be during the run.
+    pub(super) is_tiered: bool,
+}
+
+impl Topic {
+    pub(super) fn partition(&self, index: i32) -> PartitionIncarnation {
+        let incarnation = u128::from_be_bytes(self.id.0) as u64;
+        PartitionIncarnation { topic: self.name.clone(), incarnation, index }
+    }
+}
+
+/// What the processes of the workload share.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(super) swarm: Swarm,
+    pub(super) tools: Tools,
+    /// The next id of a write, a transaction or an offset commit.
+    pub(super) ids: AtomicU64,
+    pub(super) known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The current topic of each role. One is missing while it is being recreated.
+    pub(super) topics: BTreeMap<Role, Topic>,
+    /// Groups that commit outside transactions, and those that commit within.
+    pub(super) groups: BTreeSet<String>,
+    pub(super) transactional_groups: BTreeSet<String>,
+    /// Acknowledged tombstones that have not yet been seen to expire, by id.
+    pub(super) tombstones: BTreeMap<u64, Tombstone>,
+    /// Each wiped node with its successor, in order.
+    pub(super) replaced: Vec<(NodeId, NodeId)>,
+    pub(super) has_written: bool,
+    /// The standby cluster, which is kept here between the end of the load and the final reads.
+    pub(super) standby: Option<Standby>,
+    /// Writers wait until this time of the history.
+    pub(super) paused_until: i64,
+}
+
+impl State {
+    pub(crate) fn new(swarm: Swarm, tools: Tools) -> Arc<Self> {
+        Arc::new(Self { swarm, tools, ids: AtomicU64::new(1), known: Mutex::default() })
+    }
+}
+
+/// An acknowledged tombstone.
+#[derive(Debug)]
+pub(super) struct Tombstone {
+    pub(super) place: PartitionIncarnation,
+    pub(super) key: u64,
+    pub(super) offset: i64,
+}

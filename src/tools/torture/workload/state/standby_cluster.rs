@@ -1,0 +1,78 @@
+//! The nodes of the standby cluster, and the commands that control its mirror.
+
+use super::commands::Tools;
+use super::target::{Failure, connect_to_target};
+use crate::child::Running;
+use crate::workload::retry_until;
+use purlin_client_core::{Address, Cluster, Error};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+#[derive(Debug)]
+pub(super) struct Standby {
+    tools: Tools,
+    settings: Vec<String>,
+    nodes: BTreeMap<u64, (Running, [Address; 2])>,
+    /// Since when all its nodes have known that the copy of the unlimited topic is protected.
+    pub(super) protected_since: Option<i64>,
+}
+
+impl Standby {
+    pub(super) fn new(tools: Tools, settings: Vec<String>) -> Self {
+        Self { tools, settings, nodes: BTreeMap::new(), protected_since: None }
+    }
+
+    pub(super) async fn connect(&self) -> Result<Arc<Cluster>, Error> {
+        connect_to_target(self.nodes[&0].1[0].clone()).await
+    }
+
+    /// Starts a node on new ports, after killing it if it runs.
+    pub(super) async fn start(&mut self, number: u64) -> Result<(), Failure> {
+        let has_run = self.nodes.remove(&number).is_some();
+        let name = format!("standby-{number}");
+        let data = self.tools.data_dir(&name);
+        let any = "127.0.0.1:0";
+        let seeds = self.addresses(1);
+        let mut words = if self.nodes.is_empty() {
+            vec!["node", "init"]
+        } else {
+            vec!["node", if has_run { "start" } else { "join" }, "--seed", &seeds]
+        };
+        words.extend(["--data-dir", &data, "--kafka", any, "--rpc", any, "--admin", any]);
+        words.extend(self.settings.iter().flat_map(|setting| ["--set", setting]));
+        if has_run {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.nodes.insert(number, self.tools.start_node(&name, &words).await?);
+        Ok(())
+    }
+
+    fn addresses(&self, port: usize) -> String {
+        Vec::from_iter(self.nodes.values().map(|node| node.1[port].to_string())).join(",")
+    }
+
+    pub(super) async fn mirror(&self, verb: &str, flags: &[&str]) -> Result<(), Failure> {
+        let done = self
+            .tools
+            .run(
+                "mirror",
+                &[&["mirror", verb, "standby", "-b", &self.addresses(0)], flags].concat(),
+            )
+            .await;
+        if done.code == Some(0) {
+            Ok(())
+        } else {
+            Err(format!("mirror {verb}: {}", done.said()).into())
+        }
+    }
+
+    pub(super) async fn mirror_until(
+        &self,
+        verb: &str,
+        flags: &[&str],
+        until: Instant,
+    ) -> Result<(), Failure> {
+        retry_until(until, Duration::from_secs(1), || self.mirror(verb, flags)).await
+    }
+}

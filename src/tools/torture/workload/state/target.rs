@@ -1,0 +1,17 @@
+//! Connects to a cluster that receives a copy: a restored node or the standby.
+
+use crate::workload::options::cluster_options;
+use purlin_client_core::{Address, Cluster};
+use std::error::Error;
+use std::sync::Arc;
+
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
+
+pub(super) async fn connect_to_target(
+    address: Address,
+) -> Result<Arc<Cluster>, purlin_client_core::Error> {
+    let mut options = cluster_options(vec![address], "torture-state");
+    // No fault touches this node, so only a busy machine delays it.
+    (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
+    Cluster::connect(options).await
+}

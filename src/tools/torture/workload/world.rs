@@ -1,0 +1,369 @@
+//! What all processes of a run share: the selected workloads, the names of the topics, the keys
+//! and the way to connect.
+
+use super::http::Http;
+use super::options::{CLIENT_TIMEOUT_MS, cluster_options};
+use super::share::Share;
+use super::state::State;
+use super::tier::Tiering;
+use super::write_gate::WriteGate;
+use crate::check::routine::{Event, ROUTINE};
+use crate::history::{Key, Process, Value};
+use crate::recorder::Recorder;
+use purlin_base::env::rng::{self, Seeded};
+use purlin_base::env::sync::Mutex;
+use purlin_base::ordered::CollectTree as _;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Error, Security};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+/// The replicas of each partition, if there are enough brokers.
+pub(crate) const REPLICAS: usize = 3;
+
+/// A kind of load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Workload {
+    /// Records are sent and read by readers that choose their partitions
+    Queue,
+    /// Batches are sent again that were stored before
+    Idempotent,
+    /// Members of groups read and commit, crash and come back
+    Groups,
+    /// The last value of each key of a compacted topic
+    Compact,
+    /// Settings are written, topics made and deleted, and every node is asked
+    Metadata,
+}
+
+impl Workload {
+    /// All of them.
+    pub const ALL: [Self; 5] =
+        [Self::Queue, Self::Idempotent, Self::Groups, Self::Compact, Self::Metadata];
+}
+
+/// The workloads of a run, and their rates and sizes.
+#[derive(Debug, Clone)]
+pub(crate) struct Load {
+    pub(crate) workloads: Vec<Workload>,
+    /// Whether the workload `txn` runs beside those.
+    pub(crate) has_txn: bool,
+    /// Whether the workload `pipelined` runs too.
+    pub(crate) has_pipelined: bool,
+    /// Whether this is a routine run, whose topics keep their defaults.
+    pub(crate) is_routine: bool,
+    /// Whether one topic has the default replication factor, which follows the cluster's size.
+    pub(crate) has_unchosen_factor: bool,
+    /// Whether a fault damages the node that was in sync last.
+    pub(crate) corrupts_last_replica: bool,
+    /// Set if the workload `state` runs too.
+    pub(crate) state: Option<Arc<State>>,
+    /// Set if the workload `share` runs too.
+    pub(crate) share: Option<Arc<Share>>,
+    /// Set if the nodes have an HTTP port.
+    pub(crate) http: Option<Arc<Http>>,
+    /// Set if topics are tiered.
+    pub(crate) tiering: Option<Tiering>,
+    /// Records a second, all senders together.
+    pub(crate) rate: u64,
+    /// Processes that send and read.
+    pub(crate) clients: u32,
+    /// Whether those processes use librdkafka, in builds that have it.
+    pub(crate) librdkafka: bool,
+    pub(crate) topics: u32,
+    pub(crate) partitions: u32,
+    /// The replicas of each partition. The default is the number of brokers, up to three.
+    pub(crate) replicas: Option<i16>,
+}
+
+/// What all processes of a run share.
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) bootstrap: Vec<Address>,
+    security: Mutex<Security>,
+    pub(crate) load: Load,
+    /// The prefix of this run's topic and group names.
+    pub(super) name: String,
+    seed: u64,
+    /// The next value of each key.
+    values: Vec<AtomicU64>,
+    /// Pauses the writer of the workload `metadata` while every node is checked.
+    pub(super) write_gate: WriteGate,
+    /// The progress of the workload `metadata` in creating topics, and below in deleting them.
+    pub(super) topics_made: AtomicU64,
+    pub(super) topics_deleted: AtomicU64,
+    processes: AtomicU32,
+    /// By workload: whether anything of it succeeded.
+    pub(super) worked: [AtomicBool; Workload::ALL.len()],
+    /// Whether a transaction of the workload `txn` committed.
+    pub(super) has_committed: AtomicBool,
+    /// Whether a burst of the workload `pipelined` was acknowledged.
+    pub(super) has_delivered_burst: AtomicBool,
+    /// Why the workload `txn` was left out.
+    pub(crate) txn_refusal: Option<Error>,
+    stopped: AtomicBool,
+}
+
+impl World {
+    pub(super) fn new(
+        bootstrap: Vec<Address>,
+        security: Security,
+        load: Load,
+        seed: u64,
+        recorder: Arc<Recorder>,
+    ) -> Self {
+        let mut world = Self {
+            recorder,
+            bootstrap,
+            security: Mutex::new(security),
+            name: format!("torture-{seed}-{:x}", rng::positive_i32()),
+            load,
+            seed,
+            values: Vec::new(),
+            write_gate: WriteGate::default(),
+            topics_made: AtomicU64::new(0),
+            topics_deleted: AtomicU64::new(0),
+            processes: AtomicU32::new(0),
+            worked: Default::default(),
+            has_committed: AtomicBool::new(false),
+            has_delivered_burst: AtomicBool::new(false),
+            txn_refusal: None,
+            stopped: AtomicBool::new(false),
+        };
+        world.values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
+        world
+    }
+
+    /// The security settings for a client that starts now.
+    pub(super) fn security(&self) -> Security {
+        self.security.lock().clone()
+    }
+
+    pub(crate) fn set_security(&self, security: Security) {
+        self.load.http.iter().for_each(|http| http.client.trust(&security));
+        *self.security.lock() = security;
+    }
+
+    /// Records something for the checker of a routine run.
+    pub(crate) fn observe(&self, event: &Event) {
+        self.recorder.event(ROUTINE, event);
+    }
+
+    /// The selected workloads that this cluster supports.
+    pub(crate) fn workloads(&self) -> &[Workload] {
+        &self.load.workloads
+    }
+
+    /// The names of all workloads that run, for people.
+    pub(crate) fn workload_names(&self) -> Vec<String> {
+        let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
+        let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
+        let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
+        let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
+        let names = names.chain(self.load.http.is_some().then(|| "Http".to_owned()));
+        let names = names.chain(self.load.is_routine.then(|| "Applications".to_owned()));
+        names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
+    }
+
+    /// Describes the main topics, for the report.
+    pub(crate) fn layout(&self) -> String {
+        let Load { topics, partitions, .. } = self.load;
+        let replicas = self.load.replicas.unwrap_or_default();
+        let others = match self.pair_topics().len() {
+            0 => String::new(),
+            count => format!(", and {count} with other replication factors and minimum ISRs"),
+        };
+        format!("{topics} topics of {partitions} partitions with {replicas} replicas each{others}")
+    }
+
+    /// Whether there are enough replicas for a minimum ISR of two to survive the loss of one.
+    pub(super) fn can_spare_one(&self) -> bool {
+        self.load.replicas.is_some_and(|replicas| replicas >= 3)
+    }
+
+    /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
+    /// acknowledged depends on the node that fails first, as long as it returns with its disk.
+    pub(super) fn min_isr(&self, topic: u32) -> usize {
+        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
+            2
+        } else {
+            1
+        }
+    }
+
+    pub(super) async fn create(
+        &self,
+        admin: &Admin,
+        name: String,
+        partitions: u32,
+        configs: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let topic = NewTopic {
+            name,
+            partitions: i32::try_from(partitions).ok(),
+            replication_factor: self.load.replicas,
+            configs: configs.collect(),
+        };
+        admin.create_topic(&topic, false).await.map(drop)
+    }
+
+    /// Takes note that something of a workload succeeded.
+    pub(super) fn worked(&self, workload: Workload) {
+        self.worked[workload as usize].store(true, Ordering::Relaxed);
+    }
+
+    /// What the names of all topics of this run begin with.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Removes what this run has made, as far as that can be done.
+    pub(crate) async fn delete_topics(&self) {
+        let Ok(admin) = self.admin("torture").await else { return };
+        let Ok(topics) = admin.all_topics().await else { return };
+        for name in topics.topics.keys().filter(|name| name.starts_with(&self.name)) {
+            // They are left behind where nobody may delete topics.
+            let _ = admin.delete_topic(name).await;
+        }
+        let _ = admin.delete_group(&self.group()).await;
+        if self.load.has_txn {
+            let _ = admin.delete_group(&self.txn_group()).await;
+        }
+    }
+
+    /// A client of its own, with connections of its own.
+    pub(crate) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
+        self.cluster_via(0, client_id).await
+    }
+
+    pub(crate) async fn admin(&self, client_id: &str) -> Result<Admin, Error> {
+        self.cluster(client_id).await.map(Admin::new)
+    }
+
+    /// A client with a long request timeout, for the setup, where a timeout would end the run and
+    /// only means a slow machine.
+    pub(super) async fn setup_cluster(&self) -> Result<Arc<Cluster>, Error> {
+        let usual = cluster_options(self.bootstrap.clone(), "torture");
+        let options = ClusterOptions { request_timeout_ms: 10 * CLIENT_TIMEOUT_MS, ..usual };
+        Cluster::connect_with(options, self.security()).await
+    }
+
+    /// As [`Self::cluster`], starting at another address of the bootstrap list.
+    pub(super) async fn cluster_via(
+        &self,
+        first: usize,
+        client_id: &str,
+    ) -> Result<Arc<Cluster>, Error> {
+        let mut bootstrap = self.bootstrap.clone();
+        bootstrap.rotate_left(first % self.bootstrap.len().max(1));
+        self.connect(bootstrap, client_id).await
+    }
+
+    pub(super) async fn connect(
+        &self,
+        bootstrap: Vec<Address>,
+        client_id: &str,
+    ) -> Result<Arc<Cluster>, Error> {
+        let options = cluster_options(bootstrap, client_id);
+        Cluster::connect_with(options, self.security()).await
+    }
+
+    pub(super) fn topic(&self, number: u32) -> String {
+        format!("{}-{number}", self.name)
+    }
+
+    pub(super) fn compact_topic(&self) -> String {
+        format!("{}-compact", self.name)
+    }
+
+    pub(super) fn growing_topic(&self) -> String {
+        format!("{}-growing", self.name)
+    }
+
+    pub(super) fn settings_topic(&self) -> String {
+        format!("{}-settings", self.name)
+    }
+
+    pub(super) fn group(&self) -> String {
+        format!("{}-group", self.name)
+    }
+
+    pub(super) fn txn_group(&self) -> String {
+        format!("{}-txn-group", self.name)
+    }
+
+    pub(crate) fn topics(&self) -> Vec<String> {
+        (0..self.load.topics).map(|number| self.topic(number)).collect()
+    }
+
+    /// The names of the main topics and of [`Self::pair_topics`].
+    pub(super) fn all_topics(&self) -> Vec<String> {
+        self.topics()
+            .into_iter()
+            .chain(self.pair_topics().into_iter().map(|(name, _)| name))
+            .collect()
+    }
+
+    /// The keys of [`Self::all_topics`].
+    pub(super) fn all_keys(&self) -> Vec<Key> {
+        self.keys()
+            .into_iter()
+            .chain(self.pair_partitions().iter().map(|partition| partition.key))
+            .collect()
+    }
+
+    /// The keys of [`Self::topics`].
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        (0..self.load.topics * self.load.partitions).map(Key).collect()
+    }
+
+    /// The topic and partition of a key.
+    pub(crate) fn place(&self, key: Key) -> (String, i32) {
+        let partition = i32::try_from(key.0 % self.load.partitions);
+        (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
+    }
+
+    /// The key of a partition; none if it is of another workload.
+    pub(crate) fn key(&self, topic: &str, partition: i32) -> Option<Key> {
+        let number: u32 = topic.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()?;
+        Some(Key(number * self.load.partitions + u32::try_from(partition).ok()?))
+    }
+
+    /// A value that nobody has sent to the key.
+    pub(super) fn next_value(&self, key: Key) -> Value {
+        let counter = usize::try_from(key.0).ok().and_then(|at| self.values.get(at));
+        counter.map_or(0, |counter| counter.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Allocates an unused process number.
+    pub(super) fn new_process(&self) -> Process {
+        Process::Client(self.processes.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// A random generator for this process, derived from the run's seed.
+    pub(super) fn chance(&self, process: Process) -> Seeded {
+        let Process::Client(number) = process else { return Seeded::new(self.seed) };
+        Seeded::new(self.seed.wrapping_add(u64::from(number).wrapping_mul(0x9e37_79b9)))
+    }
+
+    /// Tells every process to come to its end.
+    pub(crate) fn stop(&self) {
+        self.stopped.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.stopped.load(Ordering::Relaxed)
+    }
+}
+
+/// Rows by key, from partitions of which some belong to other workloads.
+pub(super) fn by_key<T>(
+    world: &World,
+    rows: impl Iterator<Item = ((String, i32), T)>,
+) -> BTreeMap<Key, T> {
+    rows.filter_map(|((topic, partition), row)| Some((world.key(&topic, partition)?, row)))
+        .collect_tree()
+}

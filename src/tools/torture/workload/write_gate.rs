@@ -1,0 +1,26 @@
+//! Pauses the writer of the workload `metadata` while every node is checked.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Lets `query_settled` pause the writer.
+#[derive(Debug, Default)]
+pub(crate) struct WriteGate {
+    pub(super) is_paused: AtomicBool,
+    pub(super) is_writing: AtomicBool,
+    /// The last value that was acknowledged.
+    pub(super) acknowledged: AtomicU64,
+}
+
+impl WriteGate {
+    /// Whether the writer may write. If so, it must call `end` afterwards.
+    pub(super) fn begin(&self) -> bool {
+        self.is_writing.store(true, Ordering::SeqCst);
+        let may_write = !self.is_paused.load(Ordering::SeqCst);
+        self.is_writing.store(may_write, Ordering::SeqCst);
+        may_write
+    }
+
+    pub(super) fn end(&self) {
+        self.is_writing.store(false, Ordering::SeqCst);
+    }
+}
