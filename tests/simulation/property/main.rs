@@ -8,7 +8,6 @@ mod log_model;
 mod log_world;
 mod partition;
 mod replay;
-mod replicas;
 mod rpc_bulk;
 mod scenario_metadata;
 mod scenario_replication;

@@ -128,7 +128,10 @@ fn open(
         flusher: flusher.clone(),
         notices: Arc::new(Nobody),
     };
-    Partition::open(options).map(|(partition, _)| partition)
+    let (partition, report) = Partition::open(options)?;
+    // Without a checkpoint, recovery cannot tell a torn tail from lost records.
+    assert!(checkpoint.is_none() || !report.lost_flushed, "flushed records are gone: {report:?}");
+    Ok(partition)
 }
 
 impl World {
@@ -330,6 +333,7 @@ impl World {
 
     /// Reads everything, and holds it against what was acknowledged.
     fn look(&mut self) {
+        assert_eq!(self.partition.failure(), None, "storage failed on a healthy disk");
         let Ok(offsets) = self.partition.offsets() else { return };
         assert!(
             offsets.log_start <= offsets.last_stable

@@ -3,6 +3,7 @@
 //! metadata alone is in `tests/simulation/property/scenario_metadata.rs`.
 
 mod corruption;
+mod durability;
 mod epochs;
 mod isr;
 mod loss;

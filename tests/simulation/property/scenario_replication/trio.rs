@@ -35,6 +35,8 @@ pub struct Said {
     pub proposals: Vec<IsrProposal>,
     pub reports: Vec<FlushReport>,
     pub failed: Vec<String>,
+    /// Whether the checkpoint has to be written again, because its recovery point went back.
+    pub is_recovery_point_lowered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +52,9 @@ impl Notices for Ears {
     fn log_start_moved(&self, _: &TopicPartition) {}
     fn flushed_as_follower(&self, _: &TopicPartition, _: TopicId, report: FlushReport) {
         self.0.lock().expect("whole").reports.push(report);
+    }
+    fn recovery_point_lowered(&self, _: &TopicPartition) {
+        self.0.lock().expect("whole").is_recovery_point_lowered = true;
     }
 }
 
