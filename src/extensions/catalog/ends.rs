@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 const POINT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
-pub(super) type Wanted = Vec<(TopicId, PartitionIndex, Offset)>;
+pub(super) type RequiredOffsets = Vec<(TopicId, PartitionIndex, Offset)>;
 
 /// The last point that this node knew to be in the bucket.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl StoredPoint {
         *self.point.lock() = None;
     }
 
-    fn ends(&self, wanted: &Wanted) -> Vec<Offset> {
+    fn ends(&self, wanted: &RequiredOffsets) -> Vec<Offset> {
         let stored = self.point.lock();
         let end = |topic, index| Some(stored.as_ref()?.saved(topic, index)?.cut.end);
         wanted.iter().map(|&(topic, index, _)| end(topic, index).unwrap_or_default()).collect()
@@ -44,7 +44,7 @@ impl StoredPoint {
     /// Where each partition ends in the point. If one falls short, this awaits `take_point` first.
     pub(super) async fn extend_to(
         &self,
-        wanted: &Wanted,
+        wanted: &RequiredOffsets,
         take_point: impl Future<Output = bool>,
     ) -> Vec<Offset> {
         let falls_short =

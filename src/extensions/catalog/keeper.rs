@@ -3,7 +3,7 @@
 
 use super::peers::{self, Call};
 use super::reach;
-use super::service::{CatalogService, Shared, duty, relieved};
+use super::service::{CatalogService, Shared, keeper_term_ended, settings_if_keeper};
 use super::writer::Writer;
 use crate::limits::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
 use purlin_base::env::shutdown::Shutdown;
@@ -77,7 +77,7 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
             () = stop.wait() => return,
             () = pulse::sleep(Duration::from_millis(LOOK_MS)) => {}
         }
-        let Some(settings) = duty(&service) else {
+        let Some(settings) = settings_if_keeper(&service) else {
             if service.shared.is_unverified.swap(false, Ordering::Relaxed) {
                 forward_verification(&service).await;
             }
@@ -96,7 +96,7 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
                     biased;
                     _ = cancelled => {}
                     () = stop.wait() => {}
-                    () = relieved(&own, &settings) => {}
+                    () = keeper_term_ended(&own, &settings) => {}
                     () = serve(&own) => {}
                 }
             });
@@ -117,7 +117,7 @@ async fn serve(service: &Arc<CatalogService>) {
     let mut requested = requested.subscribe();
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
-    while let Some(settings) = duty(service) {
+    while let Some(settings) = settings_if_keeper(service) {
         // A point that is already under way cannot serve a newer request.
         if !is_taking_point(&writer) {
             ticket = *requested.borrow();

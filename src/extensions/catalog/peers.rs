@@ -1,6 +1,6 @@
 //! Calls between nodes about restore points and the bucket.
 
-use super::ends::Wanted;
+use super::ends::RequiredOffsets;
 use super::service::{CatalogService, flush_here};
 use super::ties;
 use purlin_base::env::spawn;
@@ -41,7 +41,7 @@ pub(super) enum Call {
     /// Has a leader upload records before their deletion. The number says for how many milliseconds
     /// the partitions of a topic that is being deleted refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
-    SavedEnds(Wanted, Reply<Vec<Offset>>),
+    SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
     /// Pauses commits, without waiting for those to these lagging topics. Returns the shards' ends, or
     /// `None` if a commit is stuck.
     PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
@@ -91,7 +91,7 @@ pub(crate) async fn prepare_removals(
 /// Where each partition ends in the point. If one falls short, the keeper takes a point first.
 pub(crate) async fn saved_ends(
     service: &Arc<CatalogService>,
-    wanted: Wanted,
+    wanted: RequiredOffsets,
 ) -> Result<Vec<Offset>, String> {
     let keeper = service.metadata.image().bucket_keeper().ok_or("there is no controller")?;
     call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await

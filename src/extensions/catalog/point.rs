@@ -37,7 +37,7 @@ const INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
 #[derive(Clone, Copy)]
-pub(super) struct Look<'a> {
+pub(super) struct CatalogInputs<'a> {
     pub(super) image: &'a Image,
     pub(super) has_all_groups: bool,
     /// Whether a point was explicitly requested, by a stopping node or a deletion for example.
@@ -58,7 +58,7 @@ struct Pending {
 
 /// The keeper's state for taking one restore point after another.
 #[derive(Default)]
-pub(super) struct Taker {
+pub(super) struct PointTaker {
     pending: Option<Pending>,
     /// The earliest time of the next attempt, so that commits and the cleaner can run in between.
     rests_until: Option<Instant>,
@@ -92,7 +92,7 @@ fn new_id(last: Option<&Point>, stored: u64) -> u64 {
 
 /// Whether `point` is the committed point or the stored one that it continues. Otherwise another
 /// copy of the cluster may have taken it.
-fn is_of_history(point: &Point, committed: u64) -> bool {
+fn is_own_point(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
 
@@ -102,7 +102,7 @@ fn upload_interval(service: &CatalogService, image: &Image) -> Duration {
 }
 
 /// What the next point is made of, besides offsets.
-struct Basis<'a> {
+struct PointInputs<'a> {
     service: &'a Arc<CatalogService>,
     image: &'a Image,
     leaders: Leaders,
@@ -113,7 +113,7 @@ struct Basis<'a> {
     slow: &'a SlowTopics,
 }
 
-impl Basis<'_> {
+impl PointInputs<'_> {
     fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
         let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
@@ -170,7 +170,7 @@ impl Basis<'_> {
     }
 }
 
-impl Taker {
+impl PointTaker {
     pub(super) fn note_stored(&mut self, catalog: &Catalog) {
         self.stored = catalog.point.as_ref().map_or(0, |point| point.id);
     }
@@ -203,7 +203,7 @@ impl Taker {
     pub(super) async fn step(
         &mut self,
         service: &Arc<CatalogService>,
-        look: Look<'_>,
+        look: CatalogInputs<'_>,
         catalog: &mut Catalog,
         busy: &mut Duration,
     ) {
@@ -264,7 +264,7 @@ impl Taker {
     ) -> bool {
         let Pending { point, orders, begun, allows_lag, .. } = pending;
         let interval = upload_interval(service, image);
-        if !*allows_lag || begun.elapsed() < SlowTopics::usual_wait(interval) {
+        if !*allows_lag || begun.elapsed() < SlowTopics::min_wait(interval) {
             return false;
         }
         let query = |node: &NodeId| call(service, *node, |reply| Call::Uploading(point.id, reply));
@@ -308,7 +308,7 @@ impl Taker {
     }
 
     /// Delays the next attempt in proportion to how long this one paused commits.
-    fn rest_after_pause(&mut self, pause: Duration) {
+    fn delay_after_commit_pause(&mut self, pause: Duration) {
         let now = Instant::now();
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
         let earlier =
@@ -322,15 +322,15 @@ impl Taker {
     async fn begin(
         &mut self,
         service: &Arc<CatalogService>,
-        look: Look<'_>,
+        look: CatalogInputs<'_>,
         catalog: &mut Catalog,
     ) -> Result<(), Failure> {
-        let Look { image, has_all_groups, is_requested } = look;
+        let CatalogInputs { image, has_all_groups, is_requested } = look;
         let interval = upload_interval(service, image);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
         self.laggards.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
-        let last = catalog.point.clone().filter(|point| is_of_history(point, committed));
+        let last = catalog.point.clone().filter(|point| is_own_point(point, committed));
         // A point of another history has no cut that a lagging topic could keep.
         let allows_lag = last.is_some() == catalog.point.is_some();
         let mut lag = last.as_ref().and_then(|_| self.laggards.lag(image));
@@ -355,7 +355,7 @@ impl Taker {
         }
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
-        let basis = Basis { service, image, leaders, last, lag, slow: &self.slow };
+        let basis = PointInputs { service, image, leaders, last, lag, slow: &self.slow };
         let leaders = &basis.leaders;
         let poll = basis.leaders.poll(service, None).await?;
         if let Some(last) =
@@ -398,7 +398,7 @@ impl Taker {
         }
         let leaders = basis.leaders;
         let continues = basis.last.is_some();
-        self.rest_after_pause(pause);
+        self.delay_after_commit_pause(pause);
         let (point, orders) = drafted?;
         self.pending = Some(Pending { point, leaders, orders, begun, continues, allows_lag });
         Ok(())

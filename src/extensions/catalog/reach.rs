@@ -25,7 +25,7 @@ pub(super) async fn watch(service: &Arc<CatalogService>) {
             let state = image.state();
             (state.bucket().is_cut_off(node), state.broker_count() > 1)
         };
-        if !(is_recorded || (can_yield && has_trouble(service, &mut errors))) {
+        if !(is_recorded || (can_yield && is_bucket_failing(service, &mut errors))) {
             streak = 0;
             continue;
         }
@@ -36,7 +36,8 @@ pub(super) async fn watch(service: &Arc<CatalogService>) {
             .err()
             .filter(|error| error.is_unavailable())
             .map(|error| error.to_string());
-        let is_cut_off = cause.is_some() && (is_recorded || another_reaches(service).await);
+        let is_cut_off =
+            cause.is_some() && (is_recorded || other_node_reaches_bucket(service).await);
 
         service.shared.reach.end(cause.clone().filter(|_| is_cut_off));
         streak = if is_cut_off == is_recorded { 0 } else { streak + 1 };
@@ -52,7 +53,7 @@ pub(super) async fn watch(service: &Arc<CatalogService>) {
 }
 
 /// Whether the bucket seems to fail. `errors` has the error count of the last call, and is updated.
-fn has_trouble(service: &CatalogService, errors: &mut u64) -> bool {
+fn is_bucket_failing(service: &CatalogService, errors: &mut u64) -> bool {
     let status = service.tiering.status();
     status.counts.errors > std::mem::replace(errors, status.counts.errors)
         || status.problem.is_some()
@@ -63,7 +64,7 @@ fn has_trouble(service: &CatalogService, errors: &mut u64) -> bool {
             .is_some_and(|backlog| backlog.0 > Duration::from_millis(PROBE_MS))
 }
 
-async fn another_reaches(service: &Arc<CatalogService>) -> bool {
+async fn other_node_reaches_bucket(service: &Arc<CatalogService>) -> bool {
     let image = service.metadata.image();
     let others = image
         .brokers()

@@ -34,7 +34,7 @@ impl Saver for CatalogService {
         let deadline = Instant::now() + within;
         let is_enabled = self.tiering.saves_deletions(&image);
         let deleted = if self.tiering.keeps_receipts(&image) {
-            topics_with_traces(&image, &removals)
+            topics_known_to_bucket(&image, &removals)
         } else {
             BTreeSet::new()
         };
@@ -59,7 +59,7 @@ impl Saver for CatalogService {
 
 /// The topics to be deleted whose name a restore may find in the bucket. Snapshots that were turned
 /// off leave no trace here, so a restore trusts those only with a receipt.
-fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
+fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
     let found = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {

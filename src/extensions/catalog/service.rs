@@ -98,7 +98,7 @@ impl Backlog {
 }
 
 /// Returns the tier settings if this node has to write the catalog, and `None` otherwise.
-pub(super) fn duty(service: &CatalogService) -> Option<TierSettings> {
+pub(super) fn settings_if_keeper(service: &CatalogService) -> Option<TierSettings> {
     let image = service.metadata.image();
     let node = service.node;
     (image.bucket_keeper() == Some(node) && service.tiering.bucket().is_some())
@@ -114,22 +114,24 @@ pub(super) async fn current_image(service: &CatalogService) -> Result<Arc<Image>
 
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
 pub(super) async fn flush_here(service: &CatalogService) -> bool {
-    let Some(settings) = duty(service) else { return false };
+    let Some(settings) = settings_if_keeper(service) else { return false };
     let Shared { requested, done, .. } = &service.shared;
     requested.send_modify(|count| *count += 1);
     let ticket = *requested.borrow();
     let mut done = done.subscribe();
     tokio::select! {
         ended = done.wait_for(|outcome| outcome.0 >= ticket) => ended.is_ok_and(|outcome| outcome.1),
-        () = relieved(service, &settings) => false,
+        () = keeper_term_ended(service, &settings) => false,
     }
 }
 
 /// Waits until this node is no longer the keeper, or the bucket's URL or prefix changes.
-pub(super) async fn relieved(service: &CatalogService, settings: &TierSettings) {
+pub(super) async fn keeper_term_ended(service: &CatalogService, settings: &TierSettings) {
     let prefix = || service.metadata.image().bucket_prefix();
     let before = prefix();
-    while duty(service).is_some_and(|now| now.url == settings.url) && prefix() == before {
+    while settings_if_keeper(service).is_some_and(|now| now.url == settings.url)
+        && prefix() == before
+    {
         sleep(Duration::from_millis(LOOK_MS)).await;
     }
 }

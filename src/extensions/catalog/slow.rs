@@ -40,7 +40,7 @@ pub(super) struct SlowTopics {
 
 impl SlowTopics {
     /// The least time that a point waits for a topic.
-    pub(super) fn usual_wait(interval: Duration) -> Duration {
+    pub(super) fn min_wait(interval: Duration) -> Duration {
         interval.saturating_add(WAIT)
     }
 
@@ -54,7 +54,7 @@ impl SlowTopics {
         waited: Range<Instant>,
         interval: Duration,
     ) -> bool {
-        let usual = Self::usual_wait(interval);
+        let usual = Self::min_wait(interval);
         let is_overdue = |topic| {
             let last = self.durations.get(topic).filter(|last| **last / WAITS_MAX <= usual);
             waited.end - waited.start >= last.map_or(usual, |last| usual.max(*last * 2))

@@ -1,7 +1,7 @@
 //! Writes new versions of the catalog, and removes old ones, during one node's term as keeper.
 
 use super::describe::describe;
-use super::point::{Look, Taker};
+use super::point::{CatalogInputs, PointTaker};
 use super::service::{CatalogService, current_image};
 use super::sweep::Sweeper;
 use crate::limits::CATALOG_STALE_MS;
@@ -41,7 +41,7 @@ pub(super) struct Writer {
     /// The lowest position for a version's name, above that of every stored version. It is needed
     /// because an adopted bucket can be ahead of the metadata log.
     position_min: u64,
-    taker: Taker,
+    taker: PointTaker,
     /// When the newest version was last known to exist.
     checked: Instant,
     /// When this writer replaced each version that has to stay.
@@ -86,7 +86,7 @@ impl Writer {
             Some(newest) => Parts::of_version(&bucket, cluster, newest).await,
             None => Parts::default(),
         };
-        let mut taker = Taker::default();
+        let mut taker = PointTaker::default();
         taker.note_stored(&known);
         // The barrier advances the log position, so new names sort after every earlier keeper's.
         current_image(service).await?;
@@ -162,7 +162,8 @@ impl Writer {
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
 
-        let look = Look { image: &image, has_all_groups: groups.is_complete(), is_requested };
+        let look =
+            CatalogInputs { image: &image, has_all_groups: groups.is_complete(), is_requested };
         self.update_points(service, look, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
         // Offsets wait for the next point, unless points fail.
@@ -216,7 +217,7 @@ impl Writer {
     async fn update_points(
         &mut self,
         service: &Arc<CatalogService>,
-        look: Look<'_>,
+        look: CatalogInputs<'_>,
         next: &mut Catalog,
         grace_ms: u64,
         busy: &mut Duration,

@@ -20,7 +20,9 @@ use std::time::Duration;
 pub(super) const NODE_WAIT: Duration = Duration::from_millis(NODE_WAIT_MS);
 
 /// One broker's result, unless it fails or takes too long.
-pub(super) async fn promptly<T>(call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+pub(super) async fn within_node_timeout<T>(
+    call: impl Future<Output = Result<T, Error>>,
+) -> Option<T> {
     tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
 }
 
@@ -29,7 +31,7 @@ pub(super) async fn send_request<R: Request>(
     node: NodeId,
     request: &R,
 ) -> Option<R::Response> {
-    promptly(async { cluster.broker(node).await?.call(request).await }).await
+    within_node_timeout(async { cluster.broker(node).await?.call(request).await }).await
 }
 
 /// A value per partition.

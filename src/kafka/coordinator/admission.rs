@@ -77,9 +77,9 @@ impl Admission {
         *self.shortage.lock()
     }
 
-    /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly
-    /// full.
-    pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool, now_ms: i64) -> bool {
+    /// Counts one new item, unless it is refused. `is_nearly_full` says that its own store is
+    /// nearly full.
+    pub fn admit(&self, owner: &str, bytes: usize, is_nearly_full: bool, now_ms: i64) -> bool {
         let mut tallies = self.tallies.lock();
         if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
             let least = tallies.values().map(|tally| tally.bytes).min();
@@ -93,7 +93,7 @@ impl Admission {
         while now_ms - tally.halved_ms >= HALF_LIFE_MS {
             (tally.bytes, tally.halved_ms) = (tally.bytes / 2, tally.halved_ms + HALF_LIFE_MS);
         }
-        if tally.bytes >= FREE_BYTES && (is_crowded || self.shortage() != Shortage::None) {
+        if tally.bytes >= FREE_BYTES && (is_nearly_full || self.shortage() != Shortage::None) {
             if !tally.was_refused_lately(now_ms) {
                 // The reason is logged, because most responses carry only an error code.
                 purlin_base::warn!(?owner, "refused a request: {REFUSAL}");

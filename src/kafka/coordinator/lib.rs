@@ -283,24 +283,24 @@ impl Coordinators {
             |id| Some(self.groups.local.metadata.image().topic_by_id(id)?.name.as_str().into());
         let shortage = self.admission.shortage();
         let growth = |groups: &Groups| {
-            Some((groups.growth(group, addition, shortage, name_of)?, groups.is_crowded()))
+            Some((groups.growth(group, addition, shortage, name_of)?, groups.is_nearly_full()))
         };
         self.groups
             .inspect(group, growth)
-            .is_none_or(|(bytes, is_crowded)| self.admit(owner, bytes, is_crowded))
+            .is_none_or(|(bytes, is_nearly_full)| self.admit(owner, bytes, is_nearly_full))
     }
 
     /// Returns false if a transactional id is new, and `owner` may add no more stored state.
     pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
         self.transactions
             .runtime
-            .inspect(id, |transactions| transactions.crowding(id))
-            .is_none_or(|is_crowded| self.admit(owner, id.len(), is_crowded))
+            .inspect(id, |transactions| transactions.is_nearly_full_for_new_id(id))
+            .is_none_or(|is_nearly_full| self.admit(owner, id.len(), is_nearly_full))
     }
 
     /// See [`admission::Admission::admit`].
-    pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool) -> bool {
-        self.admission.admit(owner, bytes, is_crowded, self.groups.local.clock.monotonic_ms())
+    pub fn admit(&self, owner: &str, bytes: usize, is_nearly_full: bool) -> bool {
+        self.admission.admit(owner, bytes, is_nearly_full, self.groups.local.clock.monotonic_ms())
     }
 
     /// Measures groups and transactions without describing them.

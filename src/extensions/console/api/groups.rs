@@ -34,7 +34,8 @@ pub(super) async fn listing(
     are_shared: bool,
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
-    let lists = nodes.iter().map(|node| fan_out::promptly(session.admin.groups_of(*node)));
+    let lists =
+        nodes.iter().map(|node| fan_out::within_node_timeout(session.admin.groups_of(*node)));
     let mut groups = BTreeMap::new();
     let mut missing = snapshot.absent_group_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
@@ -86,7 +87,7 @@ async fn committed(
     for (node, groups) in by_node {
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
             let request = positions(groups);
-            calls.push(fan_out::promptly(async move {
+            calls.push(fan_out::within_node_timeout(async move {
                 let connection = session.cluster.broker(node).await?;
                 connection.call_within(&request, fan_out::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
             }));
@@ -223,7 +224,8 @@ pub(super) async fn member_count(
     if group.state.as_deref() == Some("Empty") {
         return Some(0);
     }
-    let members = fan_out::promptly(session.admin.describe_group(&group.group)).await?.members;
+    let members =
+        fan_out::within_node_timeout(session.admin.describe_group(&group.group)).await?.members;
     let counts = |member: &&GroupMember| {
         topic.is_none_or(|topic| member.partitions.iter().any(|(name, _)| name == topic))
     };

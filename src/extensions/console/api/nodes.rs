@@ -44,7 +44,9 @@ async fn configs(
         return Vec::new();
     }
     let resource = admin::Resource::Broker(Some(id));
-    fan_out::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
+    fan_out::within_node_timeout(session.admin.describe_configs(&resource, false))
+        .await
+        .unwrap_or_default()
 }
 
 /// Lists a node's configs. The brokers withhold the values of secrets.

@@ -23,7 +23,7 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use purlin_client_core::consumer::Isolation;
 use purlin_security::access::{Operation, Resource};
-use read::{Plan, Run};
+use read::{PartitionRecords, Plan};
 use seek::{Seek, format_cursor};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
         let limit = Duration::from_millis(RECORD_READ_MS_MAX);
         tokio::time::timeout(limit, plan.read(&session.cluster, partitions))
     });
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<PartitionRecords> = Vec::new();
     for ((leader, partitions), result) in by_leader.iter().zip(join_all(reads).await) {
         let cause = match result.map(|result| result.map_err(Error::from)) {
             Ok(Ok(read)) => {
@@ -104,18 +104,18 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
 
 fn respond(
     seek: &Seek,
-    runs: &[Run],
+    runs: &[PartitionRecords],
     records: &[shown::Record],
     failed: &BTreeMap<i32, String>,
 ) -> Result<String, Error> {
     // A partition that failed keeps its position.
-    let cursor = |position: fn(&Run) -> i64| {
+    let cursor = |position: fn(&PartitionRecords) -> i64| {
         let mut cursor = seek.cursor().cloned().unwrap_or_default();
         cursor.retain(|partition, _| failed.contains_key(partition));
         cursor.extend(runs.iter().map(|run| (run.partition, position(run))));
         format_cursor(&cursor)
     };
-    let skipped = |run: &Run| match seek {
+    let skipped = |run: &PartitionRecords| match seek {
         Seek::Latest(since) => since.get(&run.partition).map_or(0, |at| (run.from - at).max(0)),
         _ => 0,
     };

@@ -111,7 +111,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let listed = groups::find(listed, &missing, id)?;
     let info = session.admin.describe_share_group(id).await?;
     let configs = match call.may.allows(Operation::DescribeConfigs, Resource::group(id)) {
-        true => fan_out::promptly(session.admin.describe_group_configs(id)).await,
+        true => fan_out::within_node_timeout(session.admin.describe_group_configs(id)).await,
         false => None,
     };
     let configs = configs.map(|all| {

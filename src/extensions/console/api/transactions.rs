@@ -28,8 +28,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let snapshot = session.topics().await?;
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
-    let lists =
-        nodes.iter().map(|node| fan_out::promptly(session.admin.transactions_of(*node, &request)));
+    let lists = nodes
+        .iter()
+        .map(|node| fan_out::within_node_timeout(session.admin.transactions_of(*node, &request)));
     let mut by_id = BTreeMap::new();
     let mut missing = snapshot.absent_transaction_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {

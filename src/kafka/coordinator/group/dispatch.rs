@@ -151,7 +151,7 @@ impl Groups {
         let is_empty = match self.table.groups.get(name) {
             // It has become a share group since the caller checked. A retry deletes its state too.
             Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
-            Some(group) => group.is_vacant(),
+            Some(group) => group.is_empty_and_convertible(),
             None => return Err(ErrorCode::GroupIdNotFound),
         };
         if !is_empty {

@@ -125,7 +125,7 @@ impl Groups {
     /// Whether the members of a mirror's source may commit.
     pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
         self.handovers.0.get(group).is_some_and(|handover| handover.is_open(step.now.monotonic_ms))
-            && self.table.groups.get(group).is_some_and(Group::is_vacant)
+            && self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible)
     }
 }
 

@@ -137,7 +137,8 @@ impl Groups {
         /// Members are transient, so new ones count only once the shard's members exceed this.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;
         const UPDATE_BYTES_FREE: usize = 16 * 1024;
-        let has_members = self.table.groups.get(group).is_some_and(|group| !group.is_vacant());
+        let has_members =
+            self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());
         let bytes = match addition {
             Addition::Member(bytes) if self.table.members_bytes + bytes > MEMBERS_BYTES_FREE => {
                 bytes
@@ -169,7 +170,7 @@ impl Groups {
     }
 
     /// Whether the shard is nearly full.
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn is_nearly_full(&self) -> bool {
         use crate::limits::{
             GROUP_OFFSETS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
         };
@@ -198,7 +199,8 @@ impl Groups {
         let mut step = Step::new(now, topics);
         step.viewer = viewer;
         let Call { ticket, caller, request } = call;
-        let is_empty = |name: &Str| self.table.groups.get(name).is_some_and(Group::is_vacant);
+        let is_empty =
+            |name: &Str| self.table.groups.get(name).is_some_and(Group::is_empty_and_convertible);
         let early =
             self.handovers.intercept(&step, &self.config, &self.table.offsets, &request, is_empty);
         let response = match request {

@@ -49,13 +49,13 @@ impl GroupTable {
 
     /// Handles ListGroups for this shard. States and types are compared without regard to case.
     pub(super) fn list_groups(&self, request: &ListGroupsRequest) -> Response {
-        let suits = |filter: &[Str], value: &str| {
+        let matches_filter = |filter: &[Str], value: &str| {
             filter.is_empty() || filter.iter().any(|one| one.trim().eq_ignore_ascii_case(value))
         };
         let listed = self.groups.iter().map(|(name, group)| group.list(name));
         let listed = listed.filter(|group| {
-            suits(&request.states_filter, &group.group_state)
-                && suits(&request.types_filter, &group.group_type)
+            matches_filter(&request.states_filter, &group.group_state)
+                && matches_filter(&request.types_filter, &group.group_type)
         });
         Response::ListGroups(listed.collect())
     }
@@ -112,7 +112,7 @@ impl Group {
     }
 
     /// Whether it has no members, and its offsets could serve a group of another type.
-    pub(super) fn is_vacant(&self) -> bool {
+    pub(super) fn is_empty_and_convertible(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.is_empty(),

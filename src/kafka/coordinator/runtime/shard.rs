@@ -256,7 +256,7 @@ impl<M: Machine> Shard<M> {
         }));
         self.phase.send_replace(Phase::Serving);
         // A failure ends the shard, which is all that there is to do about it.
-        let _ = self.carry_out(&mut state, output, None);
+        let _ = self.apply_output(&mut state, output, None);
     }
 
     /// Handles some due timers, so that requests get the lock between calls. Returns how long to
@@ -284,14 +284,18 @@ impl<M: Machine> Shard<M> {
         let is_trusted = self.clock.expiry_time(now.time) == Some(now.time);
         serving.machine.limit_expiry(image.state(), is_trusted);
         let output = serving.machine.tick(now, &ImageTopics(&image));
-        self.carry_out(&mut state, output, None).ok()?;
+        self.apply_output(&mut state, output, None).ok()?;
         Some(Duration::ZERO)
     }
 
     /// Whether what is decided now can be stored.
     fn check(&self, serving: &mut Serving<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
-        match self.partition.check_coordinator(self.epoch).map_err(|error| meaning(&error)) {
+        match self
+            .partition
+            .check_coordinator(self.epoch)
+            .map_err(|error| to_coordinator_error(&error))
+        {
             Ok(()) => {
                 if let Some(since_ms) = serving.stalled_since_ms.take() {
                     serving.machine.postpone(now_ms.saturating_sub(since_ms));
@@ -313,7 +317,7 @@ impl<M: Machine> Shard<M> {
         let image = self.metadata.image();
         let output = serving.machine.topics_changed(self.now(), &ImageTopics(&image), change);
         // A failure ends the shard; loading it again looks at the topics anew.
-        let _ = self.carry_out(&mut state, output, None);
+        let _ = self.apply_output(&mut state, output, None);
     }
 
     /// Passes a request to the state machine, and returns its response once the records are
@@ -335,7 +339,7 @@ impl<M: Machine> Shard<M> {
             let mut state = self.lock();
             self.partition.check_transaction(guard).map_err(|error| match error {
                 partition::Error::Append(error) => TxnWriteError::Rejected(error),
-                other => TxnWriteError::Shard(meaning(&other)),
+                other => TxnWriteError::Shard(to_coordinator_error(&other)),
             })?;
             self.begin(&mut state, request, Some(guard)).map_err(TxnWriteError::Shard)?
         };
@@ -370,7 +374,7 @@ impl<M: Machine> Shard<M> {
         serving.waiting.insert(ticket, sender);
         let image = self.metadata.image();
         let output = serving.machine.handle(self.now(), &ImageTopics(&image), ticket, request);
-        self.carry_out(state, output, guard)?;
+        self.apply_output(state, output, guard)?;
         Ok(receiver)
     }
 
@@ -405,7 +409,7 @@ impl<M: Machine> Shard<M> {
         // The shard is over: another node may coordinate by now.
         let reply = reply.await.map_err(|_| Error::NotCoordinator)?;
         self.committed_upto(reply.written).await?;
-        if must_be_current && !reply.has_written && !self.surely_leads() {
+        if must_be_current && !reply.has_written && !self.is_sole_leader() {
             // Another node may have taken over while this one was paused or cut off.
             return Err(Error::NotCoordinator);
         }
@@ -413,7 +417,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Whether no other node can lead the partition by now, as far as this one may know.
-    fn surely_leads(&self) -> bool {
+    fn is_sole_leader(&self) -> bool {
         let image = self.metadata.image();
         let state = image.partition(self.partition.topic_partition());
         let is_current = state.is_some_and(|state| state.leader_epoch == self.epoch);
@@ -422,7 +426,7 @@ impl<M: Machine> Shard<M> {
 
     /// Stores what a step decided, hands out its responses and starts its effects. If it cannot be
     /// stored, the shard is over: its memory is ahead of the log.
-    fn carry_out(
+    fn apply_output(
         self: &Arc<Self>,
         state: &mut State<M>,
         output: Output<M>,
@@ -438,7 +442,7 @@ impl<M: Machine> Shard<M> {
                     let partition = self.partition.topic_partition();
                     purlin_base::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
                     self.over(state, None);
-                    return Err(meaning(&error));
+                    return Err(to_coordinator_error(&error));
                 }
             }
         }
@@ -491,7 +495,7 @@ impl<M: Machine> Shard<M> {
                         report,
                     );
                     // A failure ends the shard, and the next load repeats the effect.
-                    let _ = self.carry_out(&mut state, output, None);
+                    let _ = self.apply_output(&mut state, output, None);
                     break;
                 }
             }
@@ -514,13 +518,16 @@ impl<M: Machine> Shard<M> {
             _ => return Err(Error::NotCoordinator),
         }
         let deadline = Instant::now() + Duration::from_millis(GROUP_COMMIT_MS_MAX);
-        self.partition.committed(&written, deadline).await.map_err(|error| meaning(&error))
+        self.partition
+            .committed(&written, deadline)
+            .await
+            .map_err(|error| to_coordinator_error(&error))
     }
 }
 
 /// What an error of the partition means for the coordinator's client (as in Kafka, too few
 /// replicas and timeouts mean a retry, and everything else a new lookup of the coordinator).
-pub(crate) fn meaning(error: &partition::Error) -> Error {
+pub(crate) fn to_coordinator_error(error: &partition::Error) -> Error {
     use partition::Error as E;
     match error {
         E::Timeout

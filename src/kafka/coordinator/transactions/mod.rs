@@ -10,7 +10,7 @@ use super::group::record::Record;
 use super::group::{Groups, OF_DELETED_TOPIC};
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
-use super::runtime::shard::{Shard, TxnWriteError, meaning};
+use super::runtime::shard::{Shard, TxnWriteError, to_coordinator_error};
 use super::runtime::topic::{Replicas, TopicSpec};
 use super::share::Shares;
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
@@ -279,8 +279,9 @@ impl Transactions {
     ) -> Result<OffsetCommitResponse, ErrorCode> {
         let name = self.offsets_partition(&request.group_id)?;
         let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(Error::code)?;
-        let mut guard =
-            writer.guard(shard.partition(), None).map_err(|error| meaning(&error).code())?;
+        let mut guard = writer
+            .guard(shard.partition(), None)
+            .map_err(|error| to_coordinator_error(&error).code())?;
         if !guard.is_open() {
             match self.enlist(writer, vec![name]).await {
                 Ok(missing) if missing.is_empty() => {}

@@ -127,7 +127,7 @@ fn bytes_of(id: &str, transaction: &Transaction) -> usize {
 
 impl TxnShard {
     /// Whether the shard is nearly full, or `None` if it has the id already.
-    pub(super) fn crowding(&self, id: &str) -> Option<bool> {
+    pub(super) fn is_nearly_full_for_new_id(&self, id: &str) -> Option<bool> {
         (!self.ids.contains_key(id)).then_some(self.bytes > self.config.bytes_max / 4 * 3)
     }
 
@@ -241,7 +241,7 @@ impl TxnShard {
     }
 
     /// Injects the failover bugs of the active `Mutant`, if any, for tests to detect.
-    fn misload(&mut self, step: &mut Step, id: &Str) {
+    fn inject_load_bugs(&mut self, step: &mut Step, id: &Str) {
         let Some(open) = self.get(id).filter(|stored| stored.state == State::Ongoing) else {
             return;
         };
@@ -288,7 +288,7 @@ impl Machine for TxnShard {
         }
         for id in self.ids.keys().cloned().collect::<Vec<_>>() {
             self.schedule(&mut step, &id, left_ms);
-            self.misload(&mut step, &id);
+            self.inject_load_bugs(&mut step, &id);
         }
         step.output
     }

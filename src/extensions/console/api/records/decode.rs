@@ -106,7 +106,7 @@ impl<'a> Decoding<'a> {
 
     /// Decodes the key and the value. Fails if the registry is unavailable, since a search would
     /// then miss records.
-    pub(super) async fn fully(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
+    pub(super) async fn decode_or_fail(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
         if !self.has_work(record) {
             return Ok(Parts::default());
         }
@@ -116,12 +116,12 @@ impl<'a> Decoding<'a> {
 
     /// Decodes the key and the value, but gives up on a slow registry, so that a page still shows
     /// its records.
-    pub(super) async fn promptly(&self, record: &ConsumerRecord) -> Parts {
-        let key = self.part_promptly(record, Part::Key).await;
-        Parts { key, value: self.part_promptly(record, Part::Value).await }
+    pub(super) async fn decode_with_timeout(&self, record: &ConsumerRecord) -> Parts {
+        let key = self.part_with_timeout(record, Part::Key).await;
+        Parts { key, value: self.part_with_timeout(record, Part::Value).await }
     }
 
-    async fn part_promptly(&self, record: &ConsumerRecord, part: Part) -> Outcome {
+    async fn part_with_timeout(&self, record: &ConsumerRecord, part: Part) -> Outcome {
         if !self.decoder.applies(record, part) {
             return None;
         }

@@ -1,11 +1,11 @@
 //! Merges the runs of several partitions by timestamp. Each partition's own order is kept.
 
-use super::read::Run;
+use super::read::PartitionRecords;
 use super::shown::Record;
 
 /// Takes up to `limit` records from the front of the runs, or from their back, and returns them
 /// oldest first. Each run's range shrinks to what was taken from it.
-pub(super) fn take(runs: &mut [Run], limit: usize, from_back: bool) -> Vec<Record> {
+pub(super) fn take(runs: &mut [PartitionRecords], limit: usize, from_back: bool) -> Vec<Record> {
     let mut taken = Vec::new();
     while taken.len() < limit {
         let waiting = runs.iter_mut().filter(|run| !run.records.is_empty());

@@ -20,7 +20,7 @@ const WIDENING: i64 = 8;
 const ROUNDS_MAX: u32 = 6;
 
 /// All records of one partition in the offsets `from..to`.
-pub(super) struct Run {
+pub(super) struct PartitionRecords {
     pub(super) partition: i32,
     pub(super) start: i64,
     pub(super) end: i64,
@@ -43,7 +43,7 @@ pub(super) struct Plan<'a> {
 
 /// A run that is being read.
 struct Reading {
-    run: Run,
+    run: PartitionRecords,
     bytes: usize,
     /// A backward read goes no further than this.
     min_offset: i64,
@@ -55,7 +55,7 @@ impl Plan<'_> {
         &self,
         cluster: &Arc<Cluster>,
         partitions: &[i32],
-    ) -> Result<Vec<Run>, Error> {
+    ) -> Result<Vec<PartitionRecords>, Error> {
         let options = ConsumerOptions {
             isolation: self.isolation,
             partition_bytes_max: FETCH_PARTITION_BYTES,
@@ -77,7 +77,7 @@ impl Plan<'_> {
                     all.insert(partition, one);
                 } else {
                     let from = one.run.to.saturating_sub(span).max(one.min_offset);
-                    let run = Run { from, records: VecDeque::new(), ..one.run };
+                    let run = PartitionRecords { from, records: VecDeque::new(), ..one.run };
                     wider.insert(partition, Reading { run, bytes: 0, ..one });
                 }
             }
@@ -125,7 +125,7 @@ impl Plan<'_> {
             };
             let is_read_only = found.is_provisional;
             let records = VecDeque::new();
-            let run = Run { partition, start, end, is_read_only, from, to, records };
+            let run = PartitionRecords { partition, start, end, is_read_only, from, to, records };
             consumer.stop_at(topic, partition, Offset::ZERO);
             all.insert(partition, Reading { run, bytes: 0, min_offset, is_full: false });
         }
@@ -159,7 +159,7 @@ impl Plan<'_> {
             let Some(one) = all.get_mut(&partition) else { continue };
             for record in batch {
                 let record = record?;
-                let parts = self.decoding.promptly(&record).await;
+                let parts = self.decoding.decode_with_timeout(&record).await;
                 if !self.keep(one, Record::of(&record, parts, self.field_bytes)) {
                     consumer.stop_at(self.topic, partition, Offset(one.run.to));
                     break;

@@ -1,7 +1,7 @@
 //! JoinGroup: who is let in, under which id, and whether the group has to rebalance for it.
 
 use super::member::{Member, protocols, requested_bytes};
-use super::state::Returned;
+use super::state::RejoinedStaticMember;
 use super::{ClassicGroups, State, classic_group};
 use crate::group::api::{Caller, Response};
 use crate::group::record::{ClassicProtocol, Record};
@@ -73,7 +73,7 @@ impl ClassicGroups<'_> {
         let (name, _) = self.table.groups.get_key_value(&request.group_id)?;
         let name = name.clone();
         let response = if !self.has_capacity(&name, request) {
-            self.put_out_and_go_on(step, &name, &request.member_id);
+            self.remove_member_and_rebalance(step, &name, &request.member_id);
             Some(refused(&Str::EMPTY, ErrorCode::GroupMaxSizeReached))
         } else if request.member_id.is_empty() {
             self.join_new_member(step, ticket, caller, &name, request)
@@ -82,7 +82,8 @@ impl ClassicGroups<'_> {
         };
         self.table.count_members(&name);
         if is_new_group
-            && classic_group(&mut self.table.groups, &name).is_some_and(|own| own.is_bare())
+            && classic_group(&mut self.table.groups, &name)
+                .is_some_and(|own| own.has_no_members_or_pending())
         {
             self.table.groups.remove(&name);
         }
@@ -269,7 +270,7 @@ impl ClassicGroups<'_> {
                 let may_skip = caller.version >= SKIP_ASSIGNMENT_FROM;
                 let id = id.clone();
                 let old_id = old_id.clone();
-                group.returned.push(Returned { id, old_id, may_skip });
+                group.returned.push(RejoinedStaticMember { id, old_id, may_skip });
                 // Many that come back at once, as after a restart of all, are stored together: the
                 // record has the whole group.
                 let pause_ms = group.members_bytes / GROUP_RETURN_BYTES_PER_MS;
@@ -277,7 +278,7 @@ impl ClassicGroups<'_> {
                 if due_ms > step.now.monotonic_ms {
                     self.timers.set(Timer::Join { group: name.clone() }, due_ms);
                 } else {
-                    self.store_returned(step, name);
+                    self.store_rejoined_static_members(step, name);
                 }
             }
             // In `CompletingRebalance`, the leader may know the member by its old id.
@@ -287,14 +288,14 @@ impl ClassicGroups<'_> {
     }
 
     /// Stores the new ids of static members that came back, and tells them.
-    pub(super) fn store_returned(&mut self, step: &mut Step<'_>, name: &Str) {
+    pub(super) fn store_rejoined_static_members(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let returned = std::mem::take(&mut group.returned);
         group.returned_at_ms = step.now.monotonic_ms;
         let value = Some(group.to_value(step.now.time));
         self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
-        for Returned { id, old_id, may_skip } in returned {
+        for RejoinedStaticMember { id, old_id, may_skip } in returned {
             // It may have come back once more since.
             let Some(ticket) = group.take_join(&id) else { continue };
             let mut joined = group.joined(&id);

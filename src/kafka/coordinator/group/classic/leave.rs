@@ -64,7 +64,7 @@ impl ClassicGroups<'_> {
             }
             member_id.clone()
         };
-        self.put_out(step, name, &id);
+        self.remove_classic_member(step, name, &id);
         Ok(())
     }
 }

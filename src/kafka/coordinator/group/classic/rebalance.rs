@@ -82,7 +82,7 @@ impl ClassicGroups<'_> {
     pub(in crate::group) fn classic_join_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state == State::Stable {
-            return self.store_returned(step, name);
+            return self.store_rejoined_static_members(step, name);
         }
         if let Some(first) = &mut group.first
             && first.has_grown
@@ -138,7 +138,7 @@ impl ClassicGroups<'_> {
             return;
         }
         for id in &missing {
-            self.put_out(step, name, id);
+            self.remove_classic_member(step, name, id);
         }
         self.prepare_rebalance(step, name);
         self.table.count_members(name);
@@ -156,16 +156,21 @@ impl ClassicGroups<'_> {
         // this timer is the deadline of its JoinGroup.
         let is_excused = |member: &Member| member.is_waiting() && !member.is_new;
         if !group.members().get(id).is_some_and(is_excused) {
-            self.put_out_and_go_on(step, name, id);
+            self.remove_member_and_rebalance(step, name, id);
             self.table.count_members(name);
         }
     }
 
     /// Removes a member or a pending id, and then begins or advances the rebalance as needed.
-    pub(super) fn put_out_and_go_on(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
+    pub(super) fn remove_member_and_rebalance(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        id: &Str,
+    ) {
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let is_member = group.members().contains_key(id);
-        self.put_out(step, name, id);
+        self.remove_classic_member(step, name, id);
         if is_member {
             self.rebalance_or_complete_join(step, name);
         } else {
@@ -174,7 +179,7 @@ impl ClassicGroups<'_> {
     }
 
     /// Removes a member or a pending id. The caller must begin or advance the rebalance.
-    pub(super) fn put_out(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
+    pub(super) fn remove_classic_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         self.respond_to_waiting(step, name, id, ErrorCode::UnknownMemberId);
         self.timers.clear(&session(name, id));
         let Some(group) = classic_group(&mut self.table.groups, name) else { return };

@@ -52,7 +52,7 @@ pub(super) struct FirstRebalance {
 
 /// A static member that rejoined a stable group, and waits until its new id is stored.
 #[derive(Debug)]
-pub(super) struct Returned {
+pub(super) struct RejoinedStaticMember {
     pub(super) id: Str,
     pub(super) old_id: Str,
     /// Whether it can be told to leave the assignment as it is.
@@ -94,7 +94,7 @@ pub(in crate::group) struct ClassicGroup {
     /// The initial delay, during the first rebalance after the group was empty.
     pub(super) first: Option<FirstRebalance>,
     /// Static members that wait until their new ids are stored.
-    pub(super) returned: Vec<Returned>,
+    pub(super) returned: Vec<RejoinedStaticMember>,
     /// When such ids were stored last, on the monotonic clock.
     pub(super) returned_at_ms: i64,
     /// The sorted hashes of the subscribed topics, or `None` if they are unknown. A collision only
@@ -130,7 +130,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group is empty and has no pending ids. It may still have offsets.
-    pub(super) fn is_bare(&self) -> bool {
+    pub(super) fn has_no_members_or_pending(&self) -> bool {
         self.state == State::Empty && self.members.is_empty() && self.pending.is_empty()
     }
 
@@ -338,7 +338,7 @@ impl ClassicGroup {
         self.state = State::CompletingRebalance;
         self.state_time = time;
         self.first = None;
-        self.learn_topics();
+        self.update_subscribed_topics();
         self.unsynced = self.members.keys().cloned().collect_tree();
         self.joining = 0;
         let mut joined = Vec::new();
@@ -394,7 +394,7 @@ impl ClassicGroup {
     }
 
     /// Finds out which topics the members read.
-    pub(super) fn learn_topics(&mut self) {
+    pub(super) fn update_subscribed_topics(&mut self) {
         self.topics = self.read_topics();
     }
 
@@ -498,12 +498,12 @@ impl ClassicGroup {
         self.leader = value.leader;
         self.is_stored = true;
         self.first = None;
-        self.learn_topics();
+        self.update_subscribed_topics();
     }
 
     /// Checks all that has to hold between two requests.
     #[cfg(test)]
-    pub(super) fn assert_sound(&self) {
+    pub(super) fn assert_invariants(&self) {
         let members = || self.members.iter();
         let joining = members().filter(|(_, member)| member.join.is_some()).count();
         let syncing = members().filter(|(_, member)| member.sync.is_some()).count();

@@ -1,7 +1,7 @@
 //! The server-side assignors: who should have which partition.
 //!
-//! Both are pure functions of a [`Problem`]. Their time is linear in members, subscriptions and
-//! partitions, up to a logarithm. Members with the same topics form one *class*.
+//! Both are pure functions of an [`AssignmentInput`]. Their time is linear in members,
+//! subscriptions and partitions, up to a logarithm. Members with the same topics form one *class*.
 //!
 //! Invariant: members, classes and topics are named by their indexes in the problem, which stays as
 //! it is; so every such index is valid.
@@ -18,7 +18,7 @@ use purlin_base::types::TopicId;
 
 /// The input of an assignor: members, their subscriptions, and topics.
 #[derive(Debug, Default)]
-pub(super) struct Problem<'a> {
+pub(super) struct AssignmentInput<'a> {
     /// The members.
     pub(super) members: Vec<Candidate<'a>>,
     /// The distinct subscriptions, each as ascending indexes into `topics`.
@@ -34,13 +34,13 @@ pub(super) struct Candidate<'a> {
     pub(super) id: &'a Str,
     /// Its static name, if it has one.
     pub(super) instance: Option<&'a Str>,
-    /// The member's subscription, as an index into `Problem::classes`.
+    /// The member's subscription, as an index into `AssignmentInput::classes`.
     pub(super) class: usize,
     /// The member's previous target assignment.
     pub(super) held: &'a Partitions,
 }
 
-impl Problem<'_> {
+impl AssignmentInput<'_> {
     /// For each topic, the classes that want it, ascending.
     fn classes_by_topic(&self) -> Vec<Vec<usize>> {
         let mut by_topic = vec![Vec::new(); self.topics.len()];

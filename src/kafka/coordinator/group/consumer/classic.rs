@@ -126,7 +126,8 @@ impl ConsumerGroups<'_> {
         };
         let subscription = request.protocols.first();
         let subscription = subscription.and_then(|first| Subscription::parse(&first.metadata));
-        let Some((_, subscription)) = subscription.filter(|_| group.suits(request)) else {
+        let Some((_, subscription)) = subscription.filter(|_| group.supports_protocols(request))
+        else {
             return Err(fail(ErrorCode::InconsistentGroupProtocol));
         };
         if is_new
@@ -224,11 +225,12 @@ impl ConsumerGroups<'_> {
         _caller: &Caller,
         request: &HeartbeatRequest,
     ) -> Response {
-        let error_code = self.beat_classic_member(step, request).err().unwrap_or(ErrorCode::None);
+        let error_code =
+            self.heartbeat_classic_member(step, request).err().unwrap_or(ErrorCode::None);
         Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
     }
 
-    fn beat_classic_member(
+    fn heartbeat_classic_member(
         &mut self,
         step: &mut Step<'_>,
         request: &HeartbeatRequest,
@@ -244,11 +246,12 @@ impl ConsumerGroups<'_> {
         let session_ms =
             member.metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         let timeout_ms = member.metadata.rebalance_timeout_ms;
-        let may_go_on = match self.table.groups.get(&name) {
-            Some(Group::Consumer(group)) => group.may_go_on(member),
+        let has_released_partitions = match self.table.groups.get(&name) {
+            Some(Group::Consumer(group)) => group.has_released_partitions(member),
             _ => false,
         };
-        let is_behind = member.epoch() < group_epoch || member.is_revoking() || may_go_on;
+        let is_behind =
+            member.epoch() < group_epoch || member.is_revoking() || has_released_partitions;
         self.start_session(step, &name, &id, session_ms);
         if is_behind {
             let timer = Timer::Rebalance { group: name, member: id };
@@ -324,7 +327,7 @@ impl ConsumerGroups<'_> {
 
 impl ConsumerGroup {
     /// Whether one of the protocols of a join suits all classic members.
-    fn suits(&self, request: &JoinGroupRequest) -> bool {
+    fn supports_protocols(&self, request: &JoinGroupRequest) -> bool {
         let speaks = |member: &Member, name: &Str| {
             let classic = member.metadata.classic.as_ref();
             classic.is_none_or(|classic| classic.protocols.iter().any(|own| own.name == *name))
@@ -354,7 +357,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a member that waits for partitions of others can have them now.
-    fn may_go_on(&self, member: &Member) -> bool {
+    fn has_released_partitions(&self, member: &Member) -> bool {
         let (Some(current), Some(target)) = (&member.current, &member.target) else { return false };
         current.state == State::Waiting
             && target.difference(&current.assigned).all(|partition| !self.is_held(partition))

@@ -61,7 +61,7 @@ impl ConsumerGroups<'_> {
             if request.member_epoch < 0 {
                 self.leave(step, &request)
             } else {
-                self.join_or_stay(step, caller, &request)
+                self.join_or_heartbeat(step, caller, &request)
             }
         });
         Response::ConsumerGroupHeartbeat(response.unwrap_or_else(|Refusal(error_code, why)| {
@@ -73,7 +73,7 @@ impl ConsumerGroups<'_> {
         }))
     }
 
-    fn join_or_stay(
+    fn join_or_heartbeat(
         &mut self,
         step: &mut Step<'_>,
         caller: &Caller,
@@ -87,7 +87,7 @@ impl ConsumerGroups<'_> {
 
         self.check_pattern(&name, request.subscribed_topic_regex.as_ref())?;
         if joins {
-            self.open_to_consumers(step, &name)?;
+            self.convert_to_consumer_group(step, &name)?;
         }
         let nobody = ConsumerGroup::default();
         let group = match self.table.groups.get(&name) {
@@ -166,7 +166,7 @@ impl ConsumerGroups<'_> {
         };
         group.check_member(&id, request.instance_id.as_deref())?;
         if request.member_epoch == EPOCH_AWAY {
-            self.set_away(step, &name, &id);
+            self.leave_temporarily(step, &name, &id);
         } else {
             self.fence_member(step, &name, &id);
         }

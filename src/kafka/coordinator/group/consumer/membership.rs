@@ -5,7 +5,7 @@ use super::ConsumerGroups;
 use super::member::{Current, EPOCH_AWAY, State};
 use super::partitions::Partitions;
 use super::reconcile::reconcile;
-use crate::group::offsets::Claim;
+use crate::group::offsets::CommitClaim;
 use crate::group::record::{MemberValue, Record};
 use crate::group::step::Step;
 use crate::group::table::Group;
@@ -142,7 +142,7 @@ impl ConsumerGroups<'_> {
         step: &mut Step<'_>,
         group: &Str,
         id: &Str,
-        claim: &Claim<'_>,
+        claim: &CommitClaim<'_>,
     ) {
         let Some(old) =
             self.table.consumer_member(group, id).and_then(|member| member.current.as_ref())
@@ -181,7 +181,7 @@ impl ConsumerGroups<'_> {
     }
 
     /// A static member goes away for a while: it keeps what it has, until its session ends.
-    pub(super) fn set_away(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
+    pub(super) fn leave_temporarily(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
         let Some(member) = self.table.consumer_member(group, id) else { return };
         let current = Current {
             epoch: EPOCH_AWAY,

@@ -40,7 +40,7 @@ struct Migrant {
 impl ConsumerGroups<'_> {
     /// Converts a classic group so that members of the new protocol can join, or refuses to. Does
     /// nothing if the group is absent or not classic.
-    pub(super) fn open_to_consumers(
+    pub(super) fn convert_to_consumer_group(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
@@ -76,7 +76,7 @@ impl ConsumerGroups<'_> {
         self.dismiss_classic_members(step, name);
         self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: None });
         if has_members || generation > 0 {
-            self.take_in(step, name, generation, migrants);
+            self.write_converted_group(step, name, generation, migrants);
         }
         Ok(())
     }
@@ -105,7 +105,7 @@ impl ConsumerGroups<'_> {
     }
 
     /// Writes the records of the consumer group that continues a classic one.
-    fn take_in(
+    fn write_converted_group(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,

@@ -57,7 +57,7 @@ impl ConsumerGroups<'_> {
         };
         let scan = group.scan.insert(scan);
         let timer = Timer::Patterns { group: name.clone() };
-        let is_done = scan.go_on(step.topics);
+        let is_done = scan.advance(step.topics);
         step.has_worked();
         if !is_done {
             self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_PAUSE_MS);

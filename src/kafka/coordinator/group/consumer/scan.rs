@@ -47,7 +47,7 @@ impl Scan {
     }
 
     /// Matches more names, up to the work limit of a step. Returns whether the scan is complete.
-    pub(super) fn go_on(&mut self, topics: &dyn Topics) -> bool {
+    pub(super) fn advance(&mut self, topics: &dyn Topics) -> bool {
         let mut work = 0;
         while let Some(search) = self.searches.get_mut(self.completed) {
             if work > GROUP_PATTERN_WORK_PER_STEP {

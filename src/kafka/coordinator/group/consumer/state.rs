@@ -11,7 +11,7 @@ use super::reminders::Reminders;
 use super::scan::Scan;
 use crate::group::Size;
 use crate::group::memory::free_if_empty;
-use crate::group::offsets::Claim;
+use crate::group::offsets::CommitClaim;
 use crate::group::record::MemberValue;
 use crate::group::{Topic, record};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -115,7 +115,7 @@ impl ConsumerGroup {
     pub(in crate::group) fn check_commit(
         &self,
         id: &str,
-        claim: &Claim<'_>,
+        claim: &CommitClaim<'_>,
     ) -> Result<(), ErrorCode> {
         if (claim.epoch() < 0 && self.is_empty()) || Mutant::StaleEpochCommits.is_active() {
             return Ok(());

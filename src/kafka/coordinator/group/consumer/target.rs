@@ -1,7 +1,7 @@
 //! The target assignment: made anew whenever the group epoch is ahead of it.
 
 use super::ConsumerGroups;
-use super::assignor::{Candidate, Problem, range, uniform};
+use super::assignor::{AssignmentInput, Candidate, range, uniform};
 use super::partitions::{Partitions, to_record};
 use super::state::ConsumerGroup;
 use crate::group::GroupConfig;
@@ -87,7 +87,7 @@ impl ConsumerGroup {
         let mut by_number: Vec<(usize, Vec<usize>)> =
             classes.into_iter().map(|(topics, number)| (number, topics)).collect();
         by_number.sort_unstable();
-        let problem = Problem {
+        let problem = AssignmentInput {
             members,
             classes: by_number.into_iter().map(|(_, topics)| topics).collect(),
             topics: by_id.iter().map(|topic| (topic.id, topic.partition_count)).collect(),

@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 
 /// A commit's epoch, and those of its partitions that exist.
 #[derive(Debug)]
-pub(in crate::group) struct Claim<'a> {
+pub(in crate::group) struct CommitClaim<'a> {
     epoch: i32,
     is_transactional: bool,
     rows: Vec<Row<'a>>,
@@ -32,7 +32,7 @@ struct Row<'a> {
     is_rewind: bool,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> CommitClaim<'a> {
     /// `topics` has an entry for each topic of the request.
     pub(super) fn new(
         store: &Store,

@@ -53,7 +53,8 @@ impl Groups {
                 if *budget == 0 {
                     return;
                 }
-                let reads = |its: &Group| !its.is_vacant() && its.is_subscribed(topic);
+                let reads =
+                    |its: &Group| !its.is_empty_and_convertible() && its.is_subscribed(topic);
                 all.push(TopicOffsets {
                     group: group.clone(),
                     topic: topic.clone(),

@@ -116,7 +116,8 @@ impl Groups {
             _ if store.bytes() >= GROUP_OFFSETS_BYTES_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ => ErrorCode::None,
         };
-        let is_idle = overrides || self.table.groups.get(group).is_some_and(Group::is_vacant);
+        let is_idle =
+            overrides || self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible);
         let moved: BTreeSet<_> = store
             .of_group(group, None)
             .filter(|entry| !overrides && entry.2.author() != Author::Mirror)
@@ -160,12 +161,13 @@ impl Groups {
 
     /// Gives a group without members the type that it has at the source, so that its tools find it.
     fn retype(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
-        let present = match self.table.groups.get(name).filter(|group| group.is_vacant()) {
-            Some(Group::Classic(_)) => GroupType::Classic,
-            Some(Group::Consumer(_)) => GroupType::Consumer,
-            Some(Group::Streams(_)) => GroupType::Streams,
-            Some(Group::Share(_)) | None => return,
-        };
+        let present =
+            match self.table.groups.get(name).filter(|group| group.is_empty_and_convertible()) {
+                Some(Group::Classic(_)) => GroupType::Classic,
+                Some(Group::Consumer(_)) => GroupType::Consumer,
+                Some(Group::Streams(_)) => GroupType::Streams,
+                Some(Group::Share(_)) | None => return,
+            };
         if present == wanted || !self.table.offsets.has_any(name) {
             return;
         }

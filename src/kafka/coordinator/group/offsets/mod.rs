@@ -36,7 +36,7 @@ mod sweep;
 pub(super) mod tests;
 mod unread;
 
-pub(super) use claim::Claim;
+pub(super) use claim::CommitClaim;
 pub use fetch::TopicOffsets;
 pub use mirrored::{CopyMode, GroupType};
 pub(crate) use recreated::OF_DELETED_TOPIC;
@@ -97,8 +97,8 @@ impl Offsets {
         request: &OffsetCommitRequest,
         topics: &'a [Option<Topic>],
         is_transactional: bool,
-    ) -> Claim<'a> {
-        Claim::new(&self.store, &self.pending, request, topics, is_transactional)
+    ) -> CommitClaim<'a> {
+        CommitClaim::new(&self.store, &self.pending, request, topics, is_transactional)
     }
 
     /// Every committed offset.

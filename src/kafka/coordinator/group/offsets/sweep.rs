@@ -75,16 +75,16 @@ impl Groups {
         let known = deleted.iter().filter(|(name, _)| self.table.offsets.store.knows(name));
         let names: BTreeSet<Str> = known.map(|(name, _)| name.detach()).collect_tree();
         if !names.is_empty() {
-            self.want_sweep(step, names);
+            self.request_sweep(step, names);
         }
     }
 
     /// Forgets the offsets of topics that were deleted while nobody coordinated this shard.
     pub(in crate::group) fn forget_vanished_topics(&mut self, step: &mut Step<'_>) {
-        self.want_sweep(step, BTreeSet::new());
+        self.request_sweep(step, BTreeSet::new());
     }
 
-    fn want_sweep(&mut self, step: &mut Step<'_>, deleted: BTreeSet<Str>) {
+    fn request_sweep(&mut self, step: &mut Step<'_>, deleted: BTreeSet<Str>) {
         self.table.offsets.sweeps.deleted.get_or_insert_default().extend(deleted);
         // The sweep waits for a timer, because this step has not checked that the shard can write.
         self.timers.set(Timer::OffsetExpiry, step.now.monotonic_ms);
@@ -174,7 +174,8 @@ impl Groups {
                 && unread_since.is_some_and(|since| {
                     is_expired(committed, since, step.now.time, retention_ms, counted_ms)
                 });
-            if state.is_gone(committed) && state.is_subscribed && !group.is_vacant() {
+            if state.is_gone(committed) && state.is_subscribed && !group.is_empty_and_convertible()
+            {
                 self.table.offsets.recreated.note(
                     step.now,
                     &sweep.group,
@@ -202,7 +203,7 @@ impl Groups {
 impl GroupTable {
     /// Whether a group has neither members nor offsets.
     fn has_nothing_left(&self, name: &Str) -> bool {
-        self.groups.get(name).is_some_and(Group::is_vacant)
+        self.groups.get(name).is_some_and(Group::is_empty_and_convertible)
             && self.offsets.first_offset(name).is_none()
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Candidate<'a> {
 
 /// How current a member's state of a task is, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Warmth {
+enum StateFreshness {
     Active,
     Standby,
     Stored,
@@ -37,7 +37,7 @@ struct Placement<'a> {
     task: &'a Task,
     /// The position of its subtopology among the stateful, or the stateless ones.
     stage: usize,
-    warm: Vec<(Warmth, usize)>,
+    warm: Vec<(StateFreshness, usize)>,
     owners: Vec<usize>,
 }
 
@@ -135,7 +135,7 @@ impl Loads {
     }
 
     /// The member, or another thread of its process, if one has a vacancy in this stage.
-    fn vacancy_near(&self, stage: usize, member: usize) -> Option<usize> {
+    fn vacancy_in_process(&self, stage: usize, member: usize) -> Option<usize> {
         let siblings = self.threads[self.process_of[member]].iter().copied();
         std::iter::once(member)
             .chain(siblings)
@@ -150,7 +150,8 @@ impl Loads {
         let mut of_processes: BTreeMap<Cell, Affinity> = BTreeMap::new();
         let mut of_threads = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
         for Placement { stage, warm, .. } in placements {
-            let is_running = warm.first().is_some_and(|(warmth, _)| *warmth == Warmth::Active);
+            let is_running =
+                warm.first().is_some_and(|(warmth, _)| *warmth == StateFreshness::Active);
             for (_, member) in warm.iter().take(if is_running { 1 } else { usize::MAX }) {
                 let process = self.process_of[*member];
                 let thread = self.threads[process].partition_point(|sibling| sibling < member);
@@ -231,8 +232,8 @@ impl Loads {
         let gaining = self.open_vacancies(placements);
         let stays = |loads: &Self, placement: &Placement<'_>| {
             let (warmth, member) = *placement.warm.first()?;
-            let is_vacant = loads.vacancies.contains_key(&(placement.stage, member));
-            (warmth == Warmth::Active && is_vacant).then_some(member)
+            let has_vacancy = loads.vacancies.contains_key(&(placement.stage, member));
+            (warmth == StateFreshness::Active && has_vacancy).then_some(member)
         };
         // A member with too many tasks keeps first those that another would have to restore.
         self.pass(placements, 1, |loads, placement| {
@@ -246,11 +247,12 @@ impl Loads {
             placement
                 .warm
                 .iter()
-                .find_map(|(_, member)| loads.vacancy_near(placement.stage, *member))
+                .find_map(|(_, member)| loads.vacancy_in_process(placement.stage, *member))
         });
         // A task that has lost its owner should not also wait for a restore.
         self.pass(placements, 1, |loads, placement| {
-            let standbys = placement.warm.iter().take_while(|warm| warm.0 == Warmth::Standby);
+            let standbys =
+                placement.warm.iter().take_while(|warm| warm.0 == StateFreshness::Standby);
             standbys
                 .map(|standby| loads.near(standby.1))
                 .min_by_key(|member| loads.load(*member))
@@ -305,7 +307,7 @@ impl Loads {
         self.pass(placements, 1 + count, |loads, placement| {
             let stays = |member| {
                 loads.has_capacity(member)
-                    && placement.warm.binary_search(&(Warmth::Standby, member)).is_ok()
+                    && placement.warm.binary_search(&(StateFreshness::Standby, member)).is_ok()
             };
             (0..members.len()).filter(|member| is_free(loads, placement, *member)).min_by_key(
                 |member| {
@@ -331,12 +333,21 @@ pub(super) fn assign(
     if members.is_empty() {
         return Vec::new();
     }
-    let mut warm: BTreeMap<&Task, Vec<(Warmth, usize)>> = BTreeMap::new();
+    let mut warm: BTreeMap<&Task, Vec<(StateFreshness, usize)>> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
         let held = member.previous.keys().map(|(task, role)| {
-            (task, if *role == Role::Active { Warmth::Active } else { Warmth::Standby })
+            (
+                task,
+                if *role == Role::Active {
+                    StateFreshness::Active
+                } else {
+                    StateFreshness::Standby
+                },
+            )
         });
-        for (task, warmth) in held.chain(member.stored.iter().map(|task| (task, Warmth::Stored))) {
+        for (task, warmth) in
+            held.chain(member.stored.iter().map(|task| (task, StateFreshness::Stored)))
+        {
             warm.entry(task).or_default().push((warmth, at));
         }
     }

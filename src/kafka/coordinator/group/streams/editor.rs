@@ -5,7 +5,7 @@ use super::group::StreamsGroup;
 use super::limits::{REVIEW_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
 use super::member::{Current, EPOCH_AWAY, EPOCH_JOIN};
 use super::tasks::{Role, Task, Tasks, to_stored};
-use crate::group::offsets::Claim;
+use crate::group::offsets::CommitClaim;
 use crate::group::record::TargetValue;
 use crate::group::record::streams::{GroupValue, MemberValue, StreamsRecord, TasksValue};
 use crate::group::step::Step;
@@ -73,10 +73,10 @@ impl<'a, 's> Editor<'a, 's> {
 
     fn write_current(&mut self, id: &Str, current: &Current) {
         self.write(&StreamsRecord::CurrentMember(id.clone(), Some(current.to_value())));
-        self.time_revocation(id);
+        self.start_revocation_timer(id);
     }
 
-    pub(super) fn time_session(&mut self, id: &Str) {
+    pub(super) fn start_session_timer(&mut self, id: &Str) {
         let timer = Timer::Session { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id) {
             Some(member) => self.timers.set(
@@ -87,7 +87,7 @@ impl<'a, 's> Editor<'a, 's> {
         }
     }
 
-    pub(super) fn time_revocation(&mut self, id: &Str) {
+    pub(super) fn start_revocation_timer(&mut self, id: &Str) {
         let timer = Timer::Rebalance { group: self.name.clone(), member: id.detach() };
         match self.group.members.get(id).filter(|member| !member.current.revoking.is_empty()) {
             Some(member) => self.timers.set(
@@ -102,8 +102,8 @@ impl<'a, 's> Editor<'a, 's> {
         self.write(&StreamsRecord::CurrentMember(id.clone(), None));
         self.write(&StreamsRecord::TargetMember(id.clone(), None));
         self.write(&StreamsRecord::Member(id.clone(), None));
-        self.time_session(id);
-        self.time_revocation(id);
+        self.start_session_timer(id);
+        self.start_revocation_timer(id);
     }
 
     pub(super) fn remove(&mut self, id: &Str) {
@@ -119,7 +119,7 @@ impl<'a, 's> Editor<'a, 's> {
         }
     }
 
-    pub(super) fn set_away(&mut self, id: &Str) {
+    pub(super) fn leave_temporarily(&mut self, id: &Str) {
         self.write_current(
             id,
             &Current {
@@ -132,7 +132,7 @@ impl<'a, 's> Editor<'a, 's> {
     }
 
     /// Keeps commits of older epochs from undoing the rewinds of this one.
-    pub(super) fn note_rewinds(&mut self, id: &Str, claim: &Claim<'_>) {
+    pub(super) fn note_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
         let mut rewound = (claim.rewinds().filter_map(|(topic, at)| group.active_task(topic, at)))
@@ -294,7 +294,7 @@ impl<'a, 's> Editor<'a, 's> {
                     || (is_sibling && other.current.held_since(&standby).is_some())
             })
         };
-        let next = member.current.towards(epoch, &member.target, owned, is_taken);
+        let next = member.current.step_towards(epoch, &member.target, owned, is_taken);
         let has_changed = next.assigned != member.current.assigned;
         if next != member.current {
             self.write_current(id, &next);

@@ -5,7 +5,7 @@ use super::member::{Current, Member};
 use super::tasks::{Role, Task, from_stored};
 use super::topology::Layout;
 use crate::group::memory::free_if_empty;
-use crate::group::offsets::Claim;
+use crate::group::offsets::CommitClaim;
 use crate::group::record::TargetValue;
 use crate::group::record::streams::{GroupValue, StreamsRecord};
 use crate::group::{Topic, Topics};
@@ -100,7 +100,7 @@ impl StreamsGroup {
     pub(in crate::group) fn check_commit(
         &self,
         id: &str,
-        claim: &Claim<'_>,
+        claim: &CommitClaim<'_>,
     ) -> Result<(), ErrorCode> {
         if claim.epoch() < 0 && self.is_empty() {
             return Ok(());

@@ -260,7 +260,7 @@ impl Heartbeat {
         }
         if request.member_epoch < EPOCH_JOIN {
             if request.member_epoch == EPOCH_AWAY {
-                editor.set_away(id);
+                editor.leave_temporarily(id);
             } else {
                 editor.remove(id);
             }
@@ -286,7 +286,7 @@ impl Heartbeat {
             editor.group.members.get(id).map_or(&MemberValue::default(), |member| &member.metadata),
         );
         editor.update(id, metadata, &self.settings);
-        editor.time_session(id);
+        editor.start_session_timer(id);
         if !is_full {
             editor.group.note_offsets(
                 id,

@@ -64,7 +64,7 @@ impl Current {
     ///
     /// A task changes its role in one step, because a client closes a task that it loses, and drops
     /// any state in memory with it.
-    pub(super) fn towards(
+    pub(super) fn step_towards(
         &self,
         epoch: i32,
         target: &Tasks,

@@ -26,7 +26,7 @@ pub(super) use group::StreamsGroup;
 pub(crate) use heartbeat::Heartbeat;
 pub use limits::QUICK_HEARTBEAT_MS;
 
-use super::offsets::Claim;
+use super::offsets::CommitClaim;
 use super::record::streams::StreamsRecord;
 use super::step::Step;
 use super::table::{Group, GroupTable};
@@ -99,7 +99,7 @@ impl<'a> StreamsGroups<'a> {
         step: &mut Step<'_>,
         name: &Str,
         id: &Str,
-        claim: &Claim<'_>,
+        claim: &CommitClaim<'_>,
     ) {
         self.edit_streams(step, name, |editor| editor.note_rewinds(id, claim));
     }
@@ -127,8 +127,8 @@ impl<'a> StreamsGroups<'a> {
             let ids: Vec<Str> = group.members.keys().cloned().collect();
             let mut editor = Editor::new(name, group, step, self.timers);
             for id in &ids {
-                editor.time_session(id);
-                editor.time_revocation(id);
+                editor.start_session_timer(id);
+                editor.start_revocation_timer(id);
             }
         }
     }

@@ -89,7 +89,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
 }
 
 fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
-    let tasks = |part| widest(part, counts).unwrap_or(0).unsigned_abs() as usize;
+    let tasks = |part| max_input_partitions(part, counts).unwrap_or(0).unsigned_abs() as usize;
     let partitions = parts.iter().map(|subtopology| {
         tasks(subtopology)
             * (subtopology.inputs().count() + subtopology.state_changelog_topics.len())
@@ -122,7 +122,7 @@ fn joined_topics<'a>(
     sources.chain(internal).chain(group.source_topic_regex.iter().map(|_| None)).collect()
 }
 
-fn widest(part: &Subtopology, counts: &Counts) -> Option<i32> {
+fn max_input_partitions(part: &Subtopology, counts: &Counts) -> Option<i32> {
     part.inputs().filter_map(|topic| counts.get(topic)).max().copied()
 }
 
@@ -139,7 +139,7 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) ->
     while pending.len() < before {
         before = pending.len();
         pending.retain(|part| {
-            let Some(count) = widest(part, counts) else { return true };
+            let Some(count) = max_input_partitions(part, counts) else { return true };
             for sink in &part.repartition_sink_topics {
                 counts.entry(sink.clone()).or_insert_with(|| count.max(least(sink)));
             }
@@ -207,7 +207,10 @@ impl Layout {
         let tasks: Counts = parts
             .iter()
             .map(|subtopology| {
-                (subtopology.subtopology_id.clone(), widest(subtopology, &partitions).unwrap_or(0))
+                (
+                    subtopology.subtopology_id.clone(),
+                    max_input_partitions(subtopology, &partitions).unwrap_or(0),
+                )
             })
             .collect_tree();
         for part in parts {

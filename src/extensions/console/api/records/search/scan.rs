@@ -212,7 +212,7 @@ impl Found<'_> {
         criteria: &Criteria,
         filter: Option<&mut Filter>,
     ) -> Result<bool, Error> {
-        let parts = self.decoding.fully(&record).await?;
+        let parts = self.decoding.decode_or_fail(&record).await?;
         if let Some((part, cause)) = parts.failure() {
             let mut tally = self.tally.borrow_mut();
             let ConsumerRecord { topic, partition, offset, .. } = &record;
@@ -232,7 +232,7 @@ impl Found<'_> {
     }
 
     async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {
-        let parts = self.decoding.fully(record).await?;
+        let parts = self.decoding.decode_or_fail(record).await?;
         let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
         send(self.lines, json!({ "record": shown })).await;
         let mut tally = self.tally.borrow_mut();

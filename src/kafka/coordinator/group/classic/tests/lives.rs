@@ -236,7 +236,7 @@ impl Life {
     fn check(&mut self) {
         let groups = &self.fixture.script.groups;
         let Some(Group::Classic(group)) = groups.table.groups.get("g") else { return };
-        group.assert_sound();
+        group.assert_invariants();
         let is_set = |timer: Timer| groups.timers.due_ms(&timer).is_some();
         let session = |id: &Str| is_set(Timer::Session { group: "g".into(), member: id.clone() });
         for (id, member) in group.members() {

@@ -3,12 +3,12 @@
 //! so that a member gets the same partition numbers of each. Static members come first, by their
 //! names: one that restarts gets what it had.
 
-use super::Problem;
+use super::AssignmentInput;
 use crate::group::consumer::partitions::Partitions;
 use purlin_base::types::PartitionIndex;
 
 /// What each member should have.
-pub(in crate::group::consumer) fn range(problem: &Problem<'_>) -> Vec<Partitions> {
+pub(in crate::group::consumer) fn range(problem: &AssignmentInput<'_>) -> Vec<Partitions> {
     let mut rank: Vec<usize> = (0..problem.members.len()).collect();
     rank.sort_unstable_by_key(|member| {
         let candidate = &problem.members[*member];

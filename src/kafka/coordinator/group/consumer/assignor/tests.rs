@@ -29,7 +29,7 @@ impl World {
         Self { topics: topics.to_vec(), members: members.collect() }
     }
 
-    fn assign(&mut self, assignor: fn(&Problem<'_>) -> Vec<Partitions>) {
+    fn assign(&mut self, assignor: fn(&AssignmentInput<'_>) -> Vec<Partitions>) {
         let ids: Vec<Str> = self.members.keys().map(Str::from).collect();
         let mut classes: Vec<Vec<usize>> = Vec::new();
         let mut members = Vec::new();
@@ -41,7 +41,7 @@ impl World {
             members.push(Candidate { id, instance: instance.as_ref(), class, held });
         }
         let topics = self.topics.iter().enumerate().map(|(number, count)| (topic(number), *count));
-        let result = assignor(&Problem { members, classes, topics: topics.collect() });
+        let result = assignor(&AssignmentInput { members, classes, topics: topics.collect() });
         for (member, assigned) in self.members.values_mut().zip(result) {
             member.2 = assigned;
         }

@@ -1,7 +1,7 @@
 //! The `uniform` assignor: members with the same subscription get equally many partitions, give or
 //! take one, and keep their partitions as far as that allows.
 
-use super::Problem;
+use super::AssignmentInput;
 use crate::group::consumer::partitions::Partitions;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::PartitionIndex;
@@ -17,7 +17,7 @@ const BALANCED_PARTITIONS_MAX: usize = 4_000_000;
 const NOBODY: u32 = u32::MAX;
 
 /// What each member should have.
-pub(in crate::group::consumer) fn uniform(problem: &Problem<'_>) -> Vec<Partitions> {
+pub(in crate::group::consumer) fn uniform(problem: &AssignmentInput<'_>) -> Vec<Partitions> {
     let mut balance = Balance::new(problem);
     // Topics with the most partitions per subscriber go first, so that later ones can even the
     // load.
@@ -36,7 +36,7 @@ pub(in crate::group::consumer) fn uniform(problem: &Problem<'_>) -> Vec<Partitio
         balance.take_excess();
     }
     for &(topic, _) in &topics {
-        balance.give_out(topic);
+        balance.assign_unowned(topic);
     }
     let partitions: usize = balance.owners.iter().map(Vec::len).sum();
     let rounds = (BALANCED_PARTITIONS_MAX / partitions.max(1)).clamp(1, ROUNDS_MAX);
@@ -68,7 +68,7 @@ struct Balance {
 
 impl Balance {
     /// Starts from the previous targets, less duplicates and topics that are no longer subscribed.
-    fn new(problem: &Problem<'_>) -> Self {
+    fn new(problem: &AssignmentInput<'_>) -> Self {
         let mut owners: Vec<Vec<u32>> = problem
             .topics
             .iter()
@@ -138,7 +138,7 @@ impl Balance {
     }
 
     /// Gives the partitions of a topic that nobody has to those with the least load.
-    fn give_out(&mut self, topic: usize) {
+    fn assign_unowned(&mut self, topic: usize) {
         let mut least = self.least_loaded(topic);
         for partition in 0..self.owners[topic].len() {
             if self.owners[topic][partition] != NOBODY {
@@ -199,7 +199,7 @@ impl Balance {
         has_moved
     }
 
-    fn into_result(self, problem: &Problem<'_>) -> Vec<Partitions> {
+    fn into_result(self, problem: &AssignmentInput<'_>) -> Vec<Partitions> {
         let mut result = vec![Vec::new(); problem.members.len()];
         for ((id, _), owners) in problem.topics.iter().zip(&self.owners) {
             for (index, owner) in (0..).zip(owners) {
