@@ -246,12 +246,12 @@ impl ConsumerGroups<'_> {
         let session_ms =
             member.metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         let timeout_ms = member.metadata.rebalance_timeout_ms;
-        let has_released_partitions = match self.table.groups.get(&name) {
-            Some(Group::Consumer(group)) => group.has_released_partitions(member),
+        let can_take_awaited_partitions = match self.table.groups.get(&name) {
+            Some(Group::Consumer(group)) => group.can_take_awaited_partitions(member),
             _ => false,
         };
         let is_behind =
-            member.epoch() < group_epoch || member.is_revoking() || has_released_partitions;
+            member.epoch() < group_epoch || member.is_revoking() || can_take_awaited_partitions;
         self.start_session(step, &name, &id, session_ms);
         if is_behind {
             let timer = Timer::Rebalance { group: name, member: id };
@@ -357,7 +357,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a member that waits for partitions of others can have them now.
-    fn has_released_partitions(&self, member: &Member) -> bool {
+    fn can_take_awaited_partitions(&self, member: &Member) -> bool {
         let (Some(current), Some(target)) = (&member.current, &member.target) else { return false };
         current.state == State::Waiting
             && target.difference(&current.assigned).all(|partition| !self.is_held(partition))

@@ -26,7 +26,7 @@ struct Known {
     offset: i64,
     expires_ms: i64,
     /// Whether the record has no topic id, because it says when it expires.
-    has_no_members_or_pending: bool,
+    is_bare: bool,
 }
 
 type Model = BTreeMap<(usize, usize, i32), Known>;
@@ -77,8 +77,8 @@ impl Life {
         let mut request = commit(TOPICS[topic], partition, self.next);
         request.group_id = GROUPS[group].into();
         let mut kept_ms = RETENTION_MS;
-        let has_no_members_or_pending = self.random.below(5) == 0;
-        if has_no_members_or_pending {
+        let is_bare = self.random.below(5) == 0;
+        if is_bare {
             kept_ms = self.random.below(2 * RETENTION_MS as u64) as i64;
             request.retention_time_ms = kept_ms;
         }
@@ -86,8 +86,7 @@ impl Life {
         if self.exists(topic) {
             assert_eq!(codes, [ErrorCode::None]);
             let expires_ms = self.now_ms() + kept_ms;
-            self.model
-                .insert(row, Known { offset: self.next, expires_ms, has_no_members_or_pending });
+            self.model.insert(row, Known { offset: self.next, expires_ms, is_bare });
         } else {
             assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition]);
         }
@@ -122,7 +121,7 @@ impl Life {
                 // An offset that does not say which topic it means could not be told from one of the
                 // new topic.
                 let of_topic = self.model.iter().filter(|(row, _)| row.1 == topic);
-                let bare = of_topic.clone().any(|(_, known)| known.has_no_members_or_pending);
+                let bare = of_topic.clone().any(|(_, known)| known.is_bare);
                 self.script.topics.delete(name);
                 if !bare {
                     self.script.topics.create(name, PARTITIONS);
