@@ -37,7 +37,10 @@ impl CpuProbe {
                 let span = begun.elapsed();
                 let wait = span.saturating_sub(SLEEP + WORK);
                 if wait >= WAIT_MIN {
-                    recorder.aside(CPU_WAIT, &CpuWait { span_ms: ms(span), wait_ms: ms(wait) });
+                    recorder.background_event(
+                        CPU_WAIT,
+                        &CpuWait { span_ms: ms(span), wait_ms: ms(wait) },
+                    );
                 }
                 if is_last {
                     return;

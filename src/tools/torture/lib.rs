@@ -9,7 +9,7 @@
 //! | [`check`] | what is wrong with a history |
 //! | `model` | what a reader may see, given what clients were told |
 //! | `workload` | what clients do |
-//! | `nemesis` | what goes wrong, and its mending |
+//! | `nemesis` | what goes wrong, and how it is healed |
 //! | `routine` | planned work, in which nothing goes wrong |
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
 //! | `s3` | the bucket of a run with tiered storage |
@@ -247,12 +247,13 @@ async fn run_unboxed(
     if is_standing {
         progress(&format!("topics and groups of this run are called {}-…", world.name()));
     }
-    if let Err(error) = is_worth_it(options, &world, &mut progress).and_then(|()| match is_standing
+    if let Err(error) =
+        check_support(options, &world, &mut progress).and_then(|()| match is_standing {
+            // An earlier run's results are cleared only now that the cluster has responded.
+            true => prepare_results_folder(options),
+            false => Ok(()),
+        })
     {
-        // An earlier run's results are cleared only now that the cluster has responded.
-        true => prepare_results_folder(options),
-        false => Ok(()),
-    }) {
         if is_standing {
             world.delete_topics().await;
         }
@@ -294,7 +295,7 @@ async fn run_unboxed(
     match nemesis {
         Some(nemesis) => {
             let site = nemesis.testbed.site;
-            let done = if results.is_good() { site.discard() } else { site.lay_out() };
+            let done = if results.is_good() { site.discard() } else { site.export_files() };
             if let Err(error) = done {
                 progress(&format!("what the nodes stored could not be put away: {error}"));
             }
@@ -330,7 +331,7 @@ fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
 }
 
 /// Reports the workloads that the brokers do not support, and fails if none is left.
-fn is_worth_it(
+fn check_support(
     options: &Options,
     world: &World,
     progress: &mut impl FnMut(&str),
@@ -406,9 +407,9 @@ fn site_plan(
         settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
         variables: mutant.chain(routes).collect(),
         secrets: options.is_secure.then(site::Secrets::generate),
-        is_apart: own.is_apart,
+        uses_namespaces: own.uses_namespaces,
         // Disks are mounted only in namespaces, where a mount cannot outlive a killed run.
-        has_disks: own.is_apart
+        has_disks: own.uses_namespaces
             && (own.file_system.is_some()
                 || options.scenarios.iter().any(|scenario| scenario.needs_disks())
                 || options.faults.iter().any(|fault| fault.needs_disks())),
@@ -419,7 +420,7 @@ fn site_plan(
 }
 
 /// Records a node's failure as a finding, so that the run continues. Other errors are returned.
-fn go_on(world: &World, result: Result<(), SiteError>) -> Result<(), Error> {
+fn record_node_failure(world: &World, result: Result<(), SiteError>) -> Result<(), Error> {
     match result {
         Err(error @ SiteError::Node { .. }) => {
             world.recorder.fault(check::DOWN, error.to_string(), true);
@@ -442,7 +443,7 @@ async fn drive(
     let until = Instant::now() + options.time;
     match nemesis {
         Some(nemesis) if nemesis.has_faults() => {
-            go_on(world, nemesis.run(until, progress).await)?;
+            record_node_failure(world, nemesis.run(until, progress).await)?;
             if !world.recorder.look(|ops| ops.iter().any(|op| check::injection(op).is_some())) {
                 let what = "no fault was injected: there was no time";
                 world.recorder.fault(check::CAVEAT, what, true);
@@ -465,7 +466,7 @@ async fn drive(
     }
     if let Some(nemesis) = nemesis {
         progress("ending all faults");
-        go_on(world, nemesis.end_faults().await)?;
+        record_node_failure(world, nemesis.end_faults().await)?;
     } else {
         let seconds = options.bounds.recovery_ms_max / 1000;
         progress(&format!(
@@ -482,7 +483,7 @@ async fn drive(
     };
     let written = workload::write_all(world, timeout + Duration::from_secs(5));
     let (ready, _) = tokio::join!(ready, written);
-    go_on(world, ready)?;
+    record_node_failure(world, ready)?;
     world.stop();
     for process in running {
         // Each client finishes its current operation first.
@@ -508,7 +509,7 @@ async fn drive(
     futures::future::join_all(queues).await;
     world.expect_uploads().await;
     if let Some(nemesis) = nemesis {
-        go_on(world, nemesis.check_processes().await)?;
+        record_node_failure(world, nemesis.check_processes().await)?;
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ pub fn missing() -> Option<String> {
 /// The command prefix that kills a program when this process dies. It is empty if `setpriv` does
 /// not work here.
 #[must_use]
-pub fn tied() -> Vec<String> {
+pub fn die_with_parent() -> Vec<String> {
     let words = ["setpriv", "--pdeathsig", "KILL"];
     let mut try_it = Command::new(words[0]);
     try_it.args(&words[1..]).arg("true").stdin(Stdio::null()).stderr(Stdio::null());
@@ -56,7 +56,7 @@ pub fn tied() -> Vec<String> {
     }
 }
 
-/// A command for `binary`, with the prefix from [`tied`] or [`Network::within`].
+/// A command for `binary`, with the prefix from [`die_with_parent`] or [`Network::within`].
 pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
     let Some((program, words)) = around.split_first() else { return Command::new(binary) };
     let mut command = Command::new(program);

@@ -100,13 +100,13 @@ impl Recorder {
 
     /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore.
     /// They would count an unknown beginning as an injected fault.
-    pub(crate) fn aside(&self, name: &str, event: &impl serde::Serialize) {
+    pub(crate) fn background_event(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), false);
     }
 
     /// Records something that only the report shows.
     pub(crate) fn annotate(&self, note: &Note) {
-        self.aside(NOTE, note);
+        self.background_event(NOTE, note);
     }
 
     /// The time since the start of the run.

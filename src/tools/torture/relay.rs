@@ -279,8 +279,8 @@ impl Relay {
         node.write_all(&first).await?;
         let (caller_reads, caller_writes) = caller.into_split();
         let (node_reads, node_writes) = node.into_split();
-        let there = carry(caller_reads, node_writes, (from, self.to), links.clone());
-        let back = carry(node_reads, caller_writes, (self.to, from), links);
+        let there = forward(caller_reads, node_writes, (from, self.to), links.clone());
+        let back = forward(node_reads, caller_writes, (self.to, from), links);
         tokio::try_join!(there, back).map(drop)
     }
 
@@ -328,7 +328,7 @@ async fn passes(links: &mut watch::Receiver<Links>, from: usize, to: usize) -> b
 }
 
 /// Carries bytes one way until there are no more.
-async fn carry(
+async fn forward(
     mut source: OwnedReadHalf,
     target: OwnedWriteHalf,
     link: (usize, usize),

@@ -95,7 +95,7 @@ fn check_gap(
         return;
     }
     let what = format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis());
-    if starvation.excuses(&Overdue::between(from, to, STALL_MAX), &what, results) {
+    if starvation.explains(&Overdue::between(from, to, STALL_MAX), &what, results) {
         return;
     }
     results.found(Anomaly::Unavailable, &[from.index, to.index], || what);
@@ -127,7 +127,7 @@ fn check_false_alarms(
             let what =
                 format!("cluster health reported key {key} unwritable while it accepted writes");
             let wait = Overdue::between(from, to, CLIENT_LAG + REPORT_LAG);
-            if !starvation.excuses(&wait, &what, results) {
+            if !starvation.explains(&wait, &what, results) {
                 results.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
             }
         }

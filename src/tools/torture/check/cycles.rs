@@ -1,6 +1,6 @@
 //! Finds cycles in the write-write, write-read and real-time dependencies between operations.
 
-use super::graph::{Graph, short_circles};
+use super::graph::{Graph, short_cycles};
 use super::records::Records;
 use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Kind, Op, Process};
@@ -53,10 +53,10 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let find = |edges: &[&[(usize, usize)]]| {
         let mut graph = Graph::new(nodes.all.len());
         edges.iter().flat_map(|edges| edges.iter()).for_each(|(from, to)| graph.add(*from, *to));
-        short_circles(&graph, nodes.all.len())
+        short_cycles(&graph, nodes.all.len())
     };
-    let mut report = |anomaly, circles: Vec<Vec<usize>>| {
-        for circle in circles {
+    let mut report = |anomaly, cycles: Vec<Vec<usize>>| {
+        for circle in cycles {
             let entries: Vec<u64> = circle
                 .iter()
                 .filter_map(|node| nodes.all.get(*node))
@@ -163,5 +163,5 @@ fn against_time(ops: &[Op], nodes: &Nodes, reads: &[(usize, usize)]) -> Vec<Vec<
             }
         }
     }
-    short_circles(&graph, count)
+    short_cycles(&graph, count)
 }

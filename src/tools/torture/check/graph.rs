@@ -35,13 +35,13 @@ impl Graph {
 
 /// Returns one short cycle from each strongly connected component. Nodes from `count` on stand for
 /// points in time, not for operations.
-pub(super) fn short_circles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
-    let components = circles(graph);
-    components.iter().map(|component| circle_of(graph, component, count)).collect()
+pub(super) fn short_cycles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
+    let components = cyclic_components(graph);
+    components.iter().map(|component| cycle_of(graph, component, count)).collect()
 }
 
 /// A short cycle within a component, through an edge between two operations.
-fn circle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
+fn cycle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
     let inside: BTreeSet<usize> = component.iter().copied().collect_tree();
     let mut operations = component.iter().copied().filter(|node| *node < count);
     let edge = operations.find_map(|from| {
@@ -55,7 +55,7 @@ fn circle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
 }
 
 /// The strongly connected components with more than one node.
-pub(super) fn circles(graph: &Graph) -> Vec<Vec<usize>> {
+pub(super) fn cyclic_components(graph: &Graph) -> Vec<Vec<usize>> {
     // Unlike petgraph's Tarjan, this is iterative: a long history would overflow the stack.
     let components = kosaraju_scc(&graph.0).into_iter().filter(|nodes| nodes.len() > 1);
     let sorted = |mut nodes: Vec<NodeIndex<usize>>| {
@@ -75,10 +75,10 @@ mod tests {
         for (from, to) in [(0, 1), (1, 2), (2, 0), (2, 3), (3, 4), (5, 4), (6, 6), (3, 5)] {
             graph.add(from, to);
         }
-        let mut found = circles(&graph);
+        let mut found = cyclic_components(&graph);
         found.iter_mut().for_each(|circle| circle.sort_unstable());
         assert_eq!(found, [[0, 1, 2]]);
-        assert!(circles(&Graph::new(0)).is_empty());
+        assert!(cyclic_components(&Graph::new(0)).is_empty());
     }
 
     #[test]
@@ -87,7 +87,7 @@ mod tests {
         for (from, to) in [(0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (3, 1), (2, 5), (5, 6), (6, 2)] {
             graph.add(from, to);
         }
-        let found = short_circles(&graph, 5);
+        let found = short_cycles(&graph, 5);
         assert_eq!(found.len(), 1);
         let circle = &found[0];
         assert!(circle.len() < 6, "{circle:?}");

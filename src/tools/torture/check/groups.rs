@@ -97,7 +97,7 @@ impl Commits {
         }
     }
 
-    fn try_it(&mut self, of: &Offsets, op: &Op) {
+    fn record_attempt(&mut self, of: &Offsets, op: &Op) {
         for (group_partition, offset) in partition_offsets(of) {
             self.tried.entry(group_partition).or_default().note(offset, op.index);
         }
@@ -157,7 +157,7 @@ fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> K
     for op in ops {
         match (&op.action, op.kind) {
             (Action::Commit(of), kind) => {
-                commits.try_it(of, op);
+                commits.record_attempt(of, op);
                 if kind == Kind::Ok {
                     commits.raise(of, op.index);
                     if let Some((Some(own), _)) = members.get(&op.process)

@@ -5,7 +5,7 @@
 //! anything of the other began. That is linearizability, for as many writers as there are. A node that may be
 //! behind is held to less: what it shows may be old, and follows what it showed before.
 
-use super::graph::{Graph, circles};
+use super::graph::{Graph, cyclic_components};
 use super::results::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
@@ -46,7 +46,7 @@ fn writes(ops: &[Op]) -> BTreeMap<&str, BTreeMap<u64, Write>> {
 
 /// The order of one register's values, as a graph. Node 0 is the unwritten state. The written
 /// values follow it, and then nodes for points in time, called moments.
-struct Story {
+struct ValueOrder {
     values: Vec<Option<u64>>,
     /// For each value the entries that show it: its write, the first read, the last.
     shown: Vec<Vec<u64>>,
@@ -57,7 +57,7 @@ struct Story {
     on_node: BTreeMap<i32, usize>,
 }
 
-impl Story {
+impl ValueOrder {
     fn new(writes: &BTreeMap<u64, Write>) -> Self {
         let written = writes.iter().map(|(value, write)| (Some(*value), vec![write.begun]));
         let (values, shown): (Vec<_>, Vec<_>) =
@@ -110,7 +110,7 @@ impl Story {
 
     /// Reports cycles of two or more values. A cycle of one value is only a read after its write.
     fn validate(&self, name: &str, results: &mut CheckResults) {
-        for circle in circles(&self.graph) {
+        for circle in cyclic_components(&self.graph) {
             let mut graph_nodes: Vec<usize> =
                 circle.into_iter().filter(|node| *node < self.values.len()).collect();
             if graph_nodes.len() < 2 {
@@ -146,7 +146,7 @@ impl Story {
 
 fn check_registers(ops: &[Op], results: &mut CheckResults) {
     let writes = writes(ops);
-    let mut stories: BTreeMap<&str, Story> = BTreeMap::new();
+    let mut stories: BTreeMap<&str, ValueOrder> = BTreeMap::new();
     // The moment at which each open read began.
     let mut requested: BTreeMap<Process, Option<usize>> = BTreeMap::new();
     let none = BTreeMap::new();
@@ -154,7 +154,7 @@ fn check_registers(ops: &[Op], results: &mut CheckResults) {
         let (Action::Write(register, _) | Action::Read(register, _)) = &op.action else { continue };
         let name = register.name.as_str();
         let writes = writes.get(name).unwrap_or(&none);
-        let story = stories.entry(name).or_insert_with(|| Story::new(writes));
+        let story = stories.entry(name).or_insert_with(|| ValueOrder::new(writes));
         match (&op.action, op.kind) {
             (Action::Write(_, value), Kind::Invoke) => {
                 story.begins(Some(*value), Some(story.now));

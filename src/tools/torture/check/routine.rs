@@ -124,11 +124,11 @@ struct RoutineChecker<'a> {
     latest: BTreeMap<Flow, &'a Op>,
     /// The same for the writes that [`Event::Owed`] names.
     owed: BTreeMap<Flow, &'a Op>,
-    complaints: Vec<Complaint<'a>>,
+    complaints: Vec<PendingFinding<'a>>,
 }
 
 /// A finding, unless starvation explains it or it repeats another.
-struct Complaint<'a> {
+struct PendingFinding<'a> {
     chore: &'a str,
     kind: &'static str,
     cause: String,
@@ -153,7 +153,7 @@ impl<'a> RoutineChecker<'a> {
             [from, to] => Some(Overdue::between(from, to, self.stall_max)),
             _ => ops.last().map(|op| Overdue::until(op)),
         };
-        self.complaints.push(Complaint {
+        self.complaints.push(PendingFinding {
             chore: self.chore,
             kind,
             cause: cause.to_owned(),
@@ -271,8 +271,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResu
     // Each cause is reported once for each chore, and by kind, so that many of one kind hide no other.
     let mut reported = BTreeSet::new();
     let mut by_kind: BTreeMap<&str, Vec<Finding>> = BTreeMap::new();
-    for Complaint { chore, kind, cause, ops, text: what, wait } in checker.complaints {
-        let is_excused = wait.is_some_and(|wait| starvation.excuses(&wait, &what, results));
+    for PendingFinding { chore, kind, cause, ops, text: what, wait } in checker.complaints {
+        let is_excused = wait.is_some_and(|wait| starvation.explains(&wait, &what, results));
         if !is_excused && reported.insert((chore, kind, cause)) {
             let anomaly = Anomaly::Unavailable;
             let finding = Finding { anomaly, what, ops, shown: Vec::new(), time_ns: 0 };

@@ -178,7 +178,7 @@ pub(super) fn check(
             Action::Fault(fault) => {
                 if let Some(anomaly) = observed(fault)
                     && !(is_timeout(fault)
-                        && starvation.excuses(&Overdue::until(op), &fault.what, results))
+                        && starvation.explains(&Overdue::until(op), &fault.what, results))
                 {
                     results.found(anomaly, &[op.index], || fault.what.clone());
                 }
@@ -215,7 +215,7 @@ pub(super) fn check(
                 Some(first) => Overdue::between(mended, first, bound),
                 None => Overdue::after(mended, bound),
             };
-            if !starvation.excuses(&wait, &what, results) {
+            if !starvation.explains(&wait, &what, results) {
                 results.found(Anomaly::Unavailable, &ops, || what);
             }
         }

@@ -35,7 +35,7 @@ impl FileSystem {
     }
 
     /// The `mkfs` command and its arguments, chosen to be fast and to leave no background work.
-    fn maker(self) -> (&'static str, &'static [&'static str]) {
+    fn mkfs_command(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Self::Ext4 => (
                 "mkfs.ext4",
@@ -79,7 +79,7 @@ impl Above {
     pub(super) fn make(kind: FileSystem, below: &Path, at: &Path) -> io::Result<Self> {
         let above = Self { kind, image: below.join("image"), at: at.to_owned() };
         File::create_new(&above.image)?.set_len(DEVICE_BYTES)?;
-        let (program, words) = kind.maker();
+        let (program, words) = kind.mkfs_command();
         run(Command::new(program).args(words).arg(&above.image)).map_err(|error| {
             let package = kind.package();
             let needs = format!("{program} makes the file system (apt-get install {package})");

@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt as _;
 
 /// What a power cut does with a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum ChangeOutcome {
     /// The change is not synced, so it survives or not at random.
     Open,
     /// The change is synced. It stays in the undo log because an earlier one is doomed.
@@ -28,7 +28,7 @@ enum Change {
 }
 
 /// A change with its new bytes, to be done again.
-enum Again {
+enum Redo {
     Write { position: u64, bytes: Vec<u8> },
     Length(u64),
 }
@@ -38,7 +38,7 @@ enum Again {
 pub(super) struct Content {
     file: File,
     length: u64,
-    unsynced: Vec<(Change, Fate)>,
+    unsynced: Vec<(Change, ChangeOutcome)>,
 }
 
 impl Content {
@@ -54,7 +54,7 @@ impl Content {
 
     /// Changes that a power cut may take.
     pub(super) fn unsynced(&self) -> usize {
-        self.unsynced.iter().filter(|(_, fate)| *fate != Fate::Kept).count()
+        self.unsynced.iter().filter(|(_, fate)| *fate != ChangeOutcome::Kept).count()
     }
 
     /// Up to `count` bytes from `position`; fewer at the end only.
@@ -78,7 +78,8 @@ impl Content {
         let length_before = self.length;
         self.file.write_all_at(bytes, position)?;
         self.length = self.length.max(position + bytes.len() as u64);
-        self.unsynced.push((Change::Write { position, count, old, length_before }, Fate::Open));
+        self.unsynced
+            .push((Change::Write { position, count, old, length_before }, ChangeOutcome::Open));
         Ok(())
     }
 
@@ -92,7 +93,7 @@ impl Content {
             .expect("invariant: what a test writes fits in memory");
         let cut_off = self.read(length, cut)?;
         self.resize(length)?;
-        self.unsynced.push((Change::Length { length_before, cut_off }, Fate::Open));
+        self.unsynced.push((Change::Length { length_before, cut_off }, ChangeOutcome::Open));
         Ok(())
     }
 
@@ -104,19 +105,19 @@ impl Content {
 
     /// Makes all that is there durable, except what a failed sync has doomed.
     pub(super) fn sync(&mut self) {
-        if self.unsynced.iter().all(|(_, fate)| *fate != Fate::Doomed) {
+        if self.unsynced.iter().all(|(_, fate)| *fate != ChangeOutcome::Doomed) {
             self.unsynced.clear();
         }
-        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == Fate::Open) {
-            *fate = Fate::Kept;
+        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == ChangeOutcome::Open) {
+            *fate = ChangeOutcome::Kept;
         }
     }
 
     /// A sync failed: what it should have kept is lost at the next power cut, whatever is synced
     /// later.
-    pub(super) fn doom(&mut self) {
-        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == Fate::Open) {
-            *fate = Fate::Doomed;
+    pub(super) fn fail_sync(&mut self) {
+        for (_, fate) in self.unsynced.iter_mut().filter(|(_, fate)| *fate == ChangeOutcome::Open) {
+            *fate = ChangeOutcome::Doomed;
         }
     }
 
@@ -127,17 +128,19 @@ impl Content {
     /// # Errors
     /// Those of the store.
     pub(super) fn crash(&mut self, chance: Option<&mut Seeded>, sector: u64) -> io::Result<u64> {
-        let fates: Vec<Fate> = self.unsynced.iter().map(|(_, fate)| *fate).collect();
+        let fates: Vec<ChangeOutcome> = self.unsynced.iter().map(|(_, fate)| *fate).collect();
         let again = self.undo()?;
-        let open = fates.iter().filter(|fate| **fate == Fate::Open).count();
+        let open = fates.iter().filter(|fate| **fate == ChangeOutcome::Open).count();
         let mut survival = Survival::new(chance, open);
         let mut lost = 0;
         for (change, fate) in again.into_iter().zip(fates) {
             let whole = match fate {
-                Fate::Kept => self.redo(change, None, sector)?,
-                Fate::Doomed => false,
-                Fate::Open if survival.next() => self.redo(change, survival.chance(), sector)?,
-                Fate::Open => false,
+                ChangeOutcome::Kept => self.redo(change, None, sector)?,
+                ChangeOutcome::Doomed => false,
+                ChangeOutcome::Open if survival.next() => {
+                    self.redo(change, survival.chance(), sector)?
+                }
+                ChangeOutcome::Open => false,
             };
             lost += u64::from(!whole);
         }
@@ -146,18 +149,18 @@ impl Content {
     }
 
     /// Reverts to the synced state. Returns the undone changes with their new bytes, oldest first.
-    fn undo(&mut self) -> io::Result<Vec<Again>> {
+    fn undo(&mut self) -> io::Result<Vec<Redo>> {
         let mut again = Vec::new();
         for (change, _) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             match change {
                 Change::Write { position, count, old, length_before } => {
-                    again.push(Again::Write { position, bytes: self.read(position, count)? });
+                    again.push(Redo::Write { position, bytes: self.read(position, count)? });
                     self.resize(length_before)?;
                     self.file.write_all_at(&old, position)?;
                 }
                 Change::Length { length_before, cut_off } => {
                     let length = self.length;
-                    again.push(Again::Length(length));
+                    again.push(Redo::Length(length));
                     self.resize(length_before)?;
                     if !cut_off.is_empty() {
                         self.file.write_all_at(&cut_off, length)?;
@@ -170,18 +173,13 @@ impl Content {
     }
 
     /// Does a change again: whole, or with chance perhaps torn. Says whether it is whole.
-    fn redo(
-        &mut self,
-        change: Again,
-        chance: Option<&mut Seeded>,
-        sector: u64,
-    ) -> io::Result<bool> {
+    fn redo(&mut self, change: Redo, chance: Option<&mut Seeded>, sector: u64) -> io::Result<bool> {
         let (position, bytes) = match change {
-            Again::Length(length) => {
+            Redo::Length(length) => {
                 self.resize(length)?;
                 return Ok(true);
             }
-            Again::Write { position, bytes } => (position, bytes),
+            Redo::Write { position, bytes } => (position, bytes),
         };
         let Some(chance) = chance.filter(|_| bytes.len() as u64 > 1) else {
             self.put(position, &bytes)?;

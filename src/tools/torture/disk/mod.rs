@@ -145,9 +145,9 @@ impl PowerDisk {
     ///
     /// # Errors
     /// When it is still in use, and those of the store.
-    pub fn lay_out(mut self) -> io::Result<()> {
+    pub fn export_files(mut self) -> io::Result<()> {
         self.unmount()?;
-        lock(&self.volume).lay_out(&self.at)
+        lock(&self.volume).export_files(&self.at)
     }
 
     fn unmount(&mut self) -> io::Result<()> {

@@ -257,7 +257,7 @@ impl Volume {
     }
 
     /// Fails if an injected fault matches this request.
-    fn meet_fault(&mut self, on: On, ino: Ino) -> io::Result<()> {
+    fn check_injected_fault(&mut self, on: On, ino: Ino) -> io::Result<()> {
         if self.faults.is_empty() {
             return Ok(());
         }
@@ -329,7 +329,7 @@ impl Volume {
         if self.dir(parent)?.now.contains_key(name) {
             return failed(errno::THERE);
         }
-        self.meet_fault(On::Name, parent)?;
+        self.check_injected_fault(On::Name, parent)?;
         let kind = if is_dir {
             Kind::Dir(Dir::default())
         } else {
@@ -365,7 +365,7 @@ impl Volume {
             Kind::Dir(dir) if !dir.now.is_empty() => return failed(errno::NOT_EMPTY),
             _ => {}
         }
-        self.meet_fault(On::Name, ino)?;
+        self.check_injected_fault(On::Name, ino)?;
         let dir = self.dir(parent)?;
         dir.now.remove(name);
         dir.unsynced.push(Change::Remove { name: name.to_owned(), ino });
@@ -386,7 +386,7 @@ impl Volume {
                 return failed(errno::NOT_EMPTY);
             }
         }
-        self.meet_fault(On::Name, ino)?;
+        self.check_injected_fault(On::Name, ino)?;
         let name_from = from.1.to_owned();
         let name_to = to.1.to_owned();
         if from.0 == to.0 {
@@ -429,7 +429,7 @@ impl Volume {
     /// # Errors
     /// Faults, and as above.
     pub(super) fn read(&mut self, ino: Ino, position: u64, count: usize) -> io::Result<Vec<u8>> {
-        self.meet_fault(On::Read, ino)?;
+        self.check_injected_fault(On::Read, ino)?;
         self.content(ino)?.read(position, count)
     }
 
@@ -440,7 +440,7 @@ impl Volume {
     pub(super) fn write(&mut self, ino: Ino, position: u64, bytes: &[u8]) -> io::Result<()> {
         let end = position + bytes.len() as u64;
         let is_reserved = end <= self.inode(ino)?.reserved;
-        match self.meet_fault(On::Write, ino) {
+        match self.check_injected_fault(On::Write, ino) {
             Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
             met => met?,
         }
@@ -455,7 +455,7 @@ impl Volume {
     /// # Errors
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn set_len(&mut self, ino: Ino, length: u64) -> io::Result<()> {
-        self.meet_fault(On::Write, ino)?;
+        self.check_injected_fault(On::Write, ino)?;
         self.reserve_space(ino, length)?;
         self.content(ino)?.set_len(length)?;
         self.inode(ino)?.reserved = 0;
@@ -468,7 +468,7 @@ impl Volume {
     /// # Errors
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn reserve(&mut self, ino: Ino, end: u64) -> io::Result<()> {
-        self.meet_fault(On::Write, ino)?;
+        self.check_injected_fault(On::Write, ino)?;
         self.reserve_space(ino, end)?;
         let inode = self.inode(ino)?;
         inode.reserved = inode.reserved.max(end);
@@ -505,8 +505,8 @@ impl Volume {
     /// Faults, which lose the bytes, and as above.
     pub(super) fn sync(&mut self, ino: Ino) -> io::Result<()> {
         self.content(ino)?;
-        if let Err(error) = self.meet_fault(On::Sync, ino) {
-            self.content(ino)?.doom();
+        if let Err(error) = self.check_injected_fault(On::Sync, ino) {
+            self.content(ino)?.fail_sync();
             return Err(error);
         }
         if !self.ignore_syncs {
@@ -522,7 +522,7 @@ impl Volume {
     /// Faults, and as above.
     pub(super) fn sync_dir(&mut self, ino: Ino) -> io::Result<()> {
         self.dir(ino)?;
-        self.meet_fault(On::SyncDir, ino)?;
+        self.check_injected_fault(On::SyncDir, ino)?;
         self.syncs += 1;
         if self.ignore_syncs {
             return Ok(());
@@ -581,7 +581,7 @@ impl Volume {
     ///
     /// # Errors
     /// Those of the store.
-    pub(super) fn lay_out(&self, at: &Path) -> io::Result<()> {
+    pub(super) fn export_files(&self, at: &Path) -> io::Result<()> {
         let mut open = vec![(ROOT, at.to_owned())];
         while let Some((ino, path)) = open.pop() {
             match self.inodes.get(&ino).map(|inode| &inode.kind) {

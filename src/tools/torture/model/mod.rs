@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 /// Everything that clients were told, and every view so far.
 #[derive(Debug, Default)]
 pub struct Model {
-    partitions: BTreeMap<Partition, Ledger>,
+    partitions: BTreeMap<Partition, PartitionFacts>,
     transactions: BTreeMap<u64, Transaction>,
     commits: BTreeMap<u64, (Commit, Outcome)>,
     views: Vec<View>,
@@ -35,7 +35,7 @@ pub struct Model {
 
 /// The facts about one partition.
 #[derive(Debug, Default)]
-struct Ledger {
+struct PartitionFacts {
     policy: Policy,
     writes: BTreeMap<u64, Entry>,
     /// The write at each offset, from an acknowledgement or else from the first view of it.
@@ -48,7 +48,7 @@ struct Ledger {
     conflicts: Vec<String>,
 }
 
-impl Ledger {
+impl PartitionFacts {
     /// The highest offset below which a client had asked to delete by this time.
     fn deleted_below(&self, time: Time) -> i64 {
         let deletions = self.deletions.iter().filter(|(_, sent)| *sent <= time);
@@ -155,7 +155,7 @@ impl Model {
     /// Records a view, and checks it by the facts so far. Every write that was sent before the
     /// view ended must have been reported; responses may follow.
     pub fn observe(&mut self, view: View) -> Vec<Anomaly> {
-        self.learn(&view);
+        self.resolve_indeterminate(&view);
         let anomalies = self.validate(&view, &self.views);
         self.views.push(view);
         anomalies
@@ -200,7 +200,7 @@ impl Model {
     }
 
     /// Resolves the indeterminate writes and transactions that the view shows.
-    fn learn(&mut self, view: &View) {
+    fn resolve_indeterminate(&mut self, view: &View) {
         let ledger = self.partitions.entry(view.partition.clone()).or_default();
         for seen in &view.records {
             let Some(entry) = ledger.writes.get_mut(&seen.id) else { continue };
@@ -238,11 +238,11 @@ impl Model {
         }
     }
 
-    fn ledger(&mut self, partition: &Partition) -> &mut Ledger {
+    fn ledger(&mut self, partition: &Partition) -> &mut PartitionFacts {
         self.partitions.entry(partition.clone()).or_default()
     }
 
-    fn home(&mut self, id: u64) -> Option<&mut Ledger> {
+    fn home(&mut self, id: u64) -> Option<&mut PartitionFacts> {
         self.partitions.get_mut(self.homes.get(&id)?)
     }
 }

@@ -3,7 +3,7 @@
 //! Local retention is no part of a [`super::Policy`], so the rules for views already forbid it to
 //! move the log start or to hide a record. These are checked once all facts and views are known.
 
-use super::{Anomaly, Kind, Ledger, Model, Partition, Time, View};
+use super::{Anomaly, Kind, Model, Partition, PartitionFacts, Time, View};
 use std::collections::BTreeMap;
 
 /// The offsets that one leader reported, asked for in the order of the fields. Each only rises,
@@ -96,7 +96,7 @@ impl Model {
     }
 }
 
-fn uncommitted_fault(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+fn uncommitted_fault(ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let mut shown = BTreeMap::new();
     for seen in &view.records {
         let fault = |kind| Some((kind, format!("write {} is at offset {}", seen.id, seen.offset)));

@@ -1,6 +1,6 @@
 //! The rules for views of records.
 
-use super::{Anomaly, Entry, Kind, Ledger, Model, Outcome, Reach, Seen, View};
+use super::{Anomaly, Entry, Kind, Model, Outcome, PartitionFacts, Reach, Seen, View};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ impl Model {
         torn.collect()
     }
 
-    fn wrong_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
+    fn wrong_records(&self, ledger: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
         let mut validate = |seen: &Seen| {
@@ -85,7 +85,7 @@ impl Model {
         findings.collect()
     }
 
-    fn missing_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
+    fn missing_records(&self, ledger: &PartitionFacts, view: &View) -> Vec<(Kind, String)> {
         let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
         let excused = self.compactable(ledger, view);
@@ -143,7 +143,7 @@ impl Model {
     }
 
     /// For each key, the writes that could have made compaction remove records from the view.
-    fn compactable(&self, ledger: &Ledger, view: &View) -> BTreeMap<u64, Superseders> {
+    fn compactable(&self, ledger: &PartitionFacts, view: &View) -> BTreeMap<u64, Superseders> {
         let mut keys = BTreeMap::new();
         let Some(tombstone_life) = ledger.policy.compaction else { return keys };
         for Entry { write, outcome, offset } in ledger.writes.values() {
@@ -167,7 +167,7 @@ impl Model {
         keys
     }
 
-    fn stale_end(&self, ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+    fn stale_end(&self, ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
         let transactional = ledger.writes.values().filter(|entry| {
             let write = &entry.write;
             write.transaction.is_some() && write.sent <= view.ended
@@ -203,7 +203,7 @@ fn is_whole(view: &View) -> bool {
     view.snapshot && matches!(view.reach, Reach::Stable | Reach::Final)
 }
 
-fn regressed_start(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+fn regressed_start(ledger: &PartitionFacts, view: &View) -> Option<(Kind, String)> {
     let before = ledger.starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
     let detail = format!("it starts at {}, but a client was told {reported}", view.start);

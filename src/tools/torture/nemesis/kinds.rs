@@ -225,7 +225,7 @@ impl FaultKind {
         }
         let is_fine_above = matches!(self, Self::Power | Self::DiskSlow);
         match self.need() {
-            Need::Disks if !own.is_apart => {
+            Need::Disks if !own.uses_namespaces => {
                 let apart = || "a run without --unprivileged".to_owned();
                 Some(network::missing().unwrap_or_else(apart))
             }
@@ -254,7 +254,7 @@ mod tests {
             nodes,
             settings: Vec::new(),
             mutant: None,
-            is_apart: false,
+            uses_namespaces: false,
             file_system: None,
         };
         assert!(FaultKind::Power.lacks(&own(3)).is_some());

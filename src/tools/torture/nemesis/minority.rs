@@ -5,7 +5,7 @@ use super::testbed::Testbed;
 use crate::chance::take;
 use crate::check::CAVEAT;
 use crate::site::Error;
-use crate::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
+use crate::workload::minority::{ESCAPE_MAX, Goal, PinnedClient, Probe, join_late};
 use futures::future::join_all;
 use purlin_base::types::NodeId;
 use purlin_client_core::Address;
@@ -20,7 +20,7 @@ pub(super) struct Isolated {
     pub(super) nodes: Vec<usize>,
     addresses: Vec<Address>,
     goal: Goal,
-    clients: Vec<Pinned>,
+    clients: Vec<PinnedClient>,
     probes: Vec<Probe>,
 }
 
@@ -50,7 +50,7 @@ impl Isolated {
         let goal = Goal::new(&testbed.world, &ids).await;
         let mut clients = Vec::new();
         for address in &addresses {
-            match Pinned::connect(&testbed.world, address, &goal).await {
+            match PinnedClient::connect(&testbed.world, address, &goal).await {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     let what = format!("no client could start before the isolation: {error}");

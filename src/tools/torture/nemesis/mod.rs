@@ -169,7 +169,7 @@ impl Nemesis {
         Some(take(deck, &mut self.testbed.chance))
     }
 
-    /// Mends everything: the network, the disks, clocks, processes.
+    /// Heals the network, the disks, the clocks and the processes.
     pub(super) async fn end_faults(&mut self) -> Result<(), Error> {
         self.testbed.heal_all().await?;
         self.testbed.recorder.fault(ALL, "all faults are healed", false);

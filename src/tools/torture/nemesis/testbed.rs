@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// How long replicas may take to be in sync again when nothing is broken.
 pub(super) const SYNC_MAX: Duration = Duration::from_secs(60);
 
-/// Bytes that a full disk has room for.
+/// The capacity of a full disk, in bytes.
 pub(super) const FULL_DISK_BYTES: u64 = 1;
 
 /// `errno` of a sync that fails: EIO.
@@ -147,15 +147,15 @@ impl Testbed {
 
     /// Records a finding for each node that exited by itself, and restarts it.
     pub(super) async fn restart_exited_nodes(&mut self) -> Result<(), Error> {
-        let mut fallen = Vec::new();
+        let mut exited = Vec::new();
         for node in &mut self.site.nodes {
             if node.state != State::Down && !node.runs()? {
-                self.recorder.fault(DOWN, node.last_words("ended by itself"), true);
+                self.recorder.fault(DOWN, node.describe_exit("ended by itself"), true);
                 node.kill()?;
-                fallen.push(node.number);
+                exited.push(node.number);
             }
         }
-        self.launch(&fallen).await
+        self.launch(&exited).await
     }
 
     /// In a run with bucket faults, may start one that lasts until [`BucketFaults::heal`].
@@ -288,11 +288,11 @@ impl Testbed {
         staying > quorum.voters.len() / 2
     }
 
-    /// Whether `is_so` holds for every partition. False if the metadata cannot be read.
-    pub(super) async fn every_partition(&self, is_so: impl Fn(&PartitionInfo) -> bool) -> bool {
+    /// Whether `predicate` holds for every partition. False if the metadata cannot be read.
+    pub(super) async fn every_partition(&self, predicate: impl Fn(&PartitionInfo) -> bool) -> bool {
         let Some(admin) = self.admin().await else { return false };
         let Ok(topics) = admin.all_topics().await else { return false };
-        topics.topics.values().flat_map(|topic| &topic.partitions).all(is_so)
+        topics.topics.values().flat_map(|topic| &topic.partitions).all(predicate)
     }
 
     /// Kills, stops or pauses the nodes. Other kinds of fault send no signal.

@@ -56,7 +56,7 @@ fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
     let mut html = format!(
         "<div class=\"finding\"><div><p class=\"sentence\"><strong>{}</strong></p><small>{}</small></div>",
         text(claim),
-        circumstances(timeline, span)
+        describe_faults(timeline, span)
     );
     if !log.is_empty() {
         html += &format!("<pre>{}</pre>", text(log));
@@ -80,7 +80,7 @@ fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
 }
 
 /// Names the faults from the first entry of a proof to its last, or else the one before.
-fn circumstances(timeline: &Timeline, span: Span) -> String {
+fn describe_faults(timeline: &Timeline, span: Span) -> String {
     let before = timeline.faults_in(Span { from_s: 0.0, ..span }).last();
     let mut faults: Vec<_> = timeline.faults_in(span).collect();
     let lead = match (faults.is_empty(), before) {

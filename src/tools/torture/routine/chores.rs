@@ -1,6 +1,6 @@
 //! The operator's chores, each done as the manual describes it.
 
-use super::{Halt, Operator, Service};
+use super::{Operator, Service, StopReason};
 use crate::chance::take;
 use crate::site::Node;
 use crate::workload::applications::Applications;
@@ -84,7 +84,7 @@ impl Operator<'_> {
         &mut self,
         chore: Chore,
         applications: &mut Applications,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), StopReason> {
         let pause = Duration::from_millis(self.chance.below(1_000));
         // Not every chore redeploys the applications, so that long-lived clients are tested too.
         let deploys = self.chance.chance(60);
@@ -137,12 +137,12 @@ impl Operator<'_> {
     }
 
     /// Moves a topic to `count` random nodes, which pins it.
-    pub(super) async fn reassign(&mut self, topic: &str, count: usize) -> Result<(), Halt> {
+    pub(super) async fn reassign(&mut self, topic: &str, count: usize) -> Result<(), StopReason> {
         let ids = self.random_ids(count);
         self.command(&format!("partition reassign {topic} --to {ids}")).await.map(drop)
     }
 
-    async fn restart_in_turn(&mut self) -> Result<(), Halt> {
+    async fn restart_in_turn(&mut self) -> Result<(), StopReason> {
         for number in self.shuffled() {
             self.stop(&[number]).await?;
             self.start(&[number]).await?;
@@ -156,7 +156,7 @@ impl Operator<'_> {
         &mut self,
         how: Chore,
         applications: &mut Applications,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), StopReason> {
         self.expect(Service::None);
         if how == Chore::StopIdle {
             applications.stop().await;
@@ -179,14 +179,14 @@ impl Operator<'_> {
     }
 
     /// Waits until the majority that has just started serves, and then starts the `late` nodes.
-    async fn start_late(&mut self, late: &[usize]) -> Result<(), Halt> {
+    async fn start_late(&mut self, late: &[usize]) -> Result<(), StopReason> {
         self.expect(Service::Full);
         self.wait_served().await;
         self.start(late).await?;
         Ok(self.site.all_ready().await?)
     }
 
-    async fn maintain(&mut self) -> Result<(), Halt> {
+    async fn maintain(&mut self) -> Result<(), StopReason> {
         let order = self.shuffled();
         let away = order[0];
         let other = order[1];
@@ -204,7 +204,7 @@ impl Operator<'_> {
         self.command(&format!("node maintenance {id} --undo")).await.map(drop)
     }
 
-    async fn suspend(&mut self) -> Result<(), Halt> {
+    async fn suspend(&mut self) -> Result<(), StopReason> {
         self.expect(Service::None);
         self.site.nodes.iter_mut().try_for_each(Node::pause)?;
         sleep(SUSPEND).await;
@@ -213,7 +213,7 @@ impl Operator<'_> {
         self.wait_healthy().await
     }
 
-    async fn drain(&mut self) -> Result<(), Halt> {
+    async fn drain(&mut self) -> Result<(), StopReason> {
         let number = self.pick(self.site.numbers());
         let id = self.id(number);
         self.command(&format!("node drain {id}")).await?;
@@ -222,7 +222,7 @@ impl Operator<'_> {
     }
 
     /// Adds a node at the first free address.
-    async fn add(&mut self) -> Result<(), Halt> {
+    async fn add(&mut self) -> Result<(), StopReason> {
         let taken = self.site.numbers();
         let free = (1..=taken.len()).find(|number| !taken.contains(number));
         let number = free.unwrap_or(taken.len() + 1);
@@ -233,7 +233,7 @@ impl Operator<'_> {
     }
 
     /// Removes a node from the cluster, and returns whether that worked.
-    async fn remove(&mut self, number: usize) -> Result<bool, Halt> {
+    async fn remove(&mut self, number: usize) -> Result<bool, StopReason> {
         let id = self.id(number);
         if self.command(&format!("node remove {id}")).await?.is_none() {
             self.command(&format!("node drain {id} --undo")).await?;
@@ -248,13 +248,13 @@ impl Operator<'_> {
         Ok(true)
     }
 
-    async fn replace(&mut self) -> Result<(), Halt> {
+    async fn replace(&mut self) -> Result<(), StopReason> {
         let old = self.pick(self.site.numbers());
         self.add().await?;
         self.remove(old).await.map(drop)
     }
 
-    async fn shrink(&mut self) -> Result<(), Halt> {
+    async fn shrink(&mut self) -> Result<(), StopReason> {
         let mut leaving = self.shuffled();
         let size = leaving.len();
         // The node that stays must be at one of the clients' bootstrap addresses.
@@ -273,7 +273,7 @@ impl Operator<'_> {
         self.raise_other_factors().await
     }
 
-    async fn move_replicas(&mut self) -> Result<(), Halt> {
+    async fn move_replicas(&mut self) -> Result<(), StopReason> {
         for topic in self.world.topics() {
             // The step to two replicas makes replicas move even in a cluster of three nodes.
             for count in [2, 3] {
@@ -289,7 +289,7 @@ impl Operator<'_> {
         self.command("cluster rebalance").await.map(drop)
     }
 
-    async fn change_configs(&mut self) -> Result<(), Halt> {
+    async fn change_configs(&mut self) -> Result<(), StopReason> {
         let topic = self.pick(self.world.topics());
         let (of_topic, value) = self.pick(TOPIC_CONFIGS.to_vec());
         self.command(&format!("topic alter {topic} --config {of_topic}={value}")).await?;
@@ -300,7 +300,7 @@ impl Operator<'_> {
         self.command(&format!("cluster config unset {of_cluster}")).await.map(drop)
     }
 
-    async fn rotate_ca(&mut self, applications: &mut Applications) -> Result<(), Halt> {
+    async fn rotate_ca(&mut self, applications: &mut Applications) -> Result<(), StopReason> {
         self.command("node ca rotate").await?;
         let Some(both) = self.command("node ca show --pem").await? else { return Ok(()) };
         self.world.set_security(self.site.trust(both.as_bytes())?);

@@ -1,7 +1,7 @@
 //! Checks and restores replication factors. A default factor follows the size of the cluster, and
 //! an explicit one changes only when the operator changes it.
 
-use super::{HEALTHY_MAX, Halt, LOOK_EVERY, Operator};
+use super::{HEALTHY_MAX, LOOK_EVERY, Operator, StopReason};
 use crate::check::routine::Event;
 use crate::workload::pairs::PairPartition;
 use crate::workload::{REPLICAS, retry_until};
@@ -15,7 +15,7 @@ const SETTLED_MAX: Duration = Duration::from_secs(60);
 impl Operator<'_> {
     /// Reports a topic of `pairs` that does not get the number of replicas that is due. The cluster has
     /// had as few as `fewest` nodes since the operator last set the factors.
-    pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), Halt> {
+    pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), StopReason> {
         let due = |partition: &PairPartition| match self.world.is_chosen(partition.pair) {
             true => partition.pair.factor.min(fewest),
             false => partition.pair.factor,
@@ -33,7 +33,7 @@ impl Operator<'_> {
             let Some(partition) = wrong else { return Ok(()) };
             if begun.elapsed() > SETTLED_MAX {
                 self.world.observe(&Event::Factor {
-                    topic: self.world.place(partition.key).0,
+                    topic: self.world.topic_partition(partition.key).0,
                     is_chosen: self.world.is_chosen(partition.pair),
                     found: count(&partition),
                     due: due(&partition),
@@ -45,12 +45,12 @@ impl Operator<'_> {
     }
 
     /// Gives each topic of `pairs` its replication factor again. Chores change it, and so does advice.
-    pub(super) async fn restore_pairs(&mut self) -> Result<(), Halt> {
+    pub(super) async fn restore_pairs(&mut self) -> Result<(), StopReason> {
         let replicas = self.pair_replicas().await?;
         let mut changed = BTreeMap::new();
         for partition in self.world.pair_partitions() {
             if replicas.get(&partition.key).is_some_and(|ids| ids.len() != partition.pair.factor) {
-                changed.insert(self.world.place(partition.key).0, partition.pair.factor);
+                changed.insert(self.world.topic_partition(partition.key).0, partition.pair.factor);
             }
         }
         for (topic, factor) in changed {
@@ -60,10 +60,10 @@ impl Operator<'_> {
     }
 
     /// Raises the factors of the topics that have no pair. `--all` would choose one for every topic.
-    pub(super) async fn raise_other_factors(&mut self) -> Result<(), Halt> {
+    pub(super) async fn raise_other_factors(&mut self) -> Result<(), StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
         let topics = retry_until(until, LOOK_EVERY, || self.world.other_topics()).await;
-        for topic in topics.map_err(|error| Halt::Unhealthy(error.to_string()))? {
+        for topic in topics.map_err(|error| StopReason::Unhealthy(error.to_string()))? {
             self.command(&format!("topic alter {topic} --replication-factor {REPLICAS}")).await?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Chores that change leaders while followers are in sync, but far behind writes with `acks=1`.
 
-use super::{Chore, Halt, Operator, Service};
+use super::{Chore, Operator, Service, StopReason};
 use crate::workload::REPLICAS;
 use crate::workload::applications::burst;
 use std::io;
@@ -15,7 +15,7 @@ const BYTES_PER_SECOND: u32 = 25_000;
 const SLOW_MAX: Duration = Duration::from_secs(25);
 
 impl Operator<'_> {
-    pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), Halt> {
+    pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), StopReason> {
         let order = self.shuffled();
         let id = self.id(order[0]);
         let topic = self.world.topics().remove(0);
@@ -28,11 +28,11 @@ impl Operator<'_> {
         let until = self.slow_down(if has_fast_follower { &order[1..2] } else { &order }).await?;
         match chore {
             Chore::LaggingElect => {
-                self.insist(&format!("partition elect {topic}"), until).await?;
+                self.retry_command(&format!("partition elect {topic}"), until).await?;
                 self.command(&format!("topic alter {topic} --unpin")).await?;
             }
             Chore::LaggingDrain => {
-                self.insist(&format!("node drain {id}"), until).await?;
+                self.retry_command(&format!("node drain {id}"), until).await?;
                 self.command(&format!("node drain {id} --undo")).await?;
             }
             Chore::LaggingMove => self.move_with_lag(until).await?,
@@ -58,7 +58,7 @@ impl Operator<'_> {
 
     /// Slows these nodes' replication, and writes more than they can copy. Returns the time at
     /// which the slowdown ends.
-    async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, Halt> {
+    async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, StopReason> {
         let lag = self.routine.follower_lag;
         (self.progress)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
         self.expect(Service::Appends);
@@ -76,9 +76,9 @@ impl Operator<'_> {
     }
 
     /// Runs a command that may fail while followers are slow, but must succeed afterwards.
-    async fn insist(&mut self, command: &str, until: Instant) -> Result<(), Halt> {
+    async fn retry_command(&mut self, command: &str, until: Instant) -> Result<(), StopReason> {
         if let Err(refusal) = self.attempt(command).await {
-            self.say_refused(&refusal);
+            self.report_refusal(&refusal);
             self.await_speed(until).await;
             // Commits show that the followers have caught up.
             self.wait_served().await;
@@ -88,13 +88,13 @@ impl Operator<'_> {
     }
 
     /// Moves one topic to a single node, which takes its partitions from the other leaders.
-    async fn move_with_lag(&mut self, until: Instant) -> Result<(), Halt> {
+    async fn move_with_lag(&mut self, until: Instant) -> Result<(), StopReason> {
         let mut pairs = self.world.pair_topics();
         // The move chooses a replication factor.
         pairs.retain(|(_, pair)| self.world.is_chosen(*pair));
         let (topic, _) = self.pick(pairs);
         let target = self.random_ids(1);
-        self.insist(&format!("partition reassign {topic} --to {target}"), until).await?;
+        self.retry_command(&format!("partition reassign {topic} --to {target}"), until).await?;
         self.command(&format!("topic alter {topic} --unpin")).await.map(drop)
     }
 }

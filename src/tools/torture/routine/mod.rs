@@ -83,13 +83,13 @@ pub(super) struct Operator<'a> {
 }
 
 /// Why the operator stops working.
-enum Halt {
+enum StopReason {
     Site(Error),
     /// The cluster stays unhealthy, so further chores would not be routine work.
     Unhealthy(String),
 }
 
-impl<E: Into<Error>> From<E> for Halt {
+impl<E: Into<Error>> From<E> for StopReason {
     fn from(error: E) -> Self {
         Self::Site(error.into())
     }
@@ -134,8 +134,10 @@ impl<'a> Operator<'a> {
         applications.stop().await;
         self.logs.read(&self.world)?;
         match result {
-            Err(Halt::Site(error)) => return Err(error),
-            Err(Halt::Unhealthy(why)) => self.stuck(format!("the cluster stays unhealthy: {why}")),
+            Err(StopReason::Site(error)) => return Err(error),
+            Err(StopReason::Unhealthy(why)) => {
+                self.record_stall(format!("the cluster stays unhealthy: {why}"))
+            }
             Ok(()) => {}
         }
         Ok(())
@@ -146,7 +148,7 @@ impl<'a> Operator<'a> {
         applications: &mut Applications,
         until: Instant,
         stop: &Shutdown,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), StopReason> {
         self.wait_healthy().await?;
         applications.start();
         self.expect(Service::Full);
@@ -154,8 +156,8 @@ impl<'a> Operator<'a> {
         self.expect_factors(self.site.nodes.len()).await?;
         let mut deck = Vec::new();
         for round in 0_usize.. {
-            let is_owed = self.routine.must_do_all && round < self.routine.chores.len();
-            let is_late = Instant::now() >= until && !is_owed;
+            let must_accept_writes = self.routine.must_do_all && round < self.routine.chores.len();
+            let is_late = Instant::now() >= until && !must_accept_writes;
             if is_late || stop.has_begun() || self.world.recorder.is_full() {
                 break;
             }
@@ -174,7 +176,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    async fn settle(&mut self) -> Result<(), Halt> {
+    async fn settle(&mut self) -> Result<(), StopReason> {
         self.wait_served().await;
         self.wait_healthy().await?;
         Ok(self.logs.read(&self.world)?)
@@ -187,10 +189,10 @@ impl<'a> Operator<'a> {
             Service::Full => Event::Open { keys: self.keys(), stall_ms_max: self.stall_ms_max() },
             Service::None | Service::Appends => Event::Closed,
         });
-        self.announce_owed();
+        self.record_required_keys();
     }
 
-    fn announce_owed(&self) {
+    fn record_required_keys(&self) {
         let keys = self.owed().iter().map(|key| key.0).collect();
         self.world.observe(&Event::Owed { keys, stall_ms_max: self.stall_ms_max() });
     }
@@ -203,7 +205,7 @@ impl<'a> Operator<'a> {
             Service::Full => {
                 let pair_partitions = self.world.pair_partitions().into_iter();
                 pair_partitions
-                    .filter(|partition| self.promises.is_owed(partition))
+                    .filter(|partition| self.promises.must_accept_writes(partition))
                     .map(|partition| partition.key)
                     .collect()
             }
@@ -232,7 +234,7 @@ impl<'a> Operator<'a> {
         }
     }
 
-    async fn wait_healthy(&mut self) -> Result<(), Halt> {
+    async fn wait_healthy(&mut self) -> Result<(), StopReason> {
         let begun = Instant::now();
         loop {
             let why = match self.health.query().await {
@@ -242,13 +244,13 @@ impl<'a> Operator<'a> {
                 Err(why) => why,
             };
             if begun.elapsed() > HEALTHY_MAX {
-                return Err(Halt::Unhealthy(why));
+                return Err(StopReason::Unhealthy(why));
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
-    fn stuck(&mut self, what: String) {
+    fn record_stall(&mut self, what: String) {
         (self.progress)(&format!("  stuck: {what}"));
         self.world.observe(&Event::Stuck(what));
     }
@@ -267,7 +269,7 @@ impl<'a> Operator<'a> {
 
     /// Runs a command, and again after doing what each refusal advises. Returns its output, or
     /// reports that the advice does not help.
-    async fn command(&mut self, command: &str) -> Result<Option<String>, Halt> {
+    async fn command(&mut self, command: &str) -> Result<Option<String>, StopReason> {
         let mut followed = BTreeSet::new();
         let mut refusal = String::new();
         for _ in 0..ATTEMPTS_MAX {
@@ -275,7 +277,7 @@ impl<'a> Operator<'a> {
                 Ok(output) => return Ok(Some(output)),
                 Err(refusal) => refusal,
             };
-            self.say_refused(&refusal);
+            self.report_refusal(&refusal);
             // Only a removal asks for a replication factor.
             let advice = advice::commands(&refusal, self.site.nodes.len() - 1);
             if advice.is_empty() || !followed.insert(advice.clone()) {
@@ -292,27 +294,27 @@ impl<'a> Operator<'a> {
                         return Ok(Some(output));
                     }
                     Ok(_) => {}
-                    Err(refusal) => self.say_refused(&refusal),
+                    Err(refusal) => self.report_refusal(&refusal),
                 }
             }
         }
-        self.stuck(format!("no advice helps `purlin {command}`: {}", one_line(&refusal)));
+        self.record_stall(format!("no advice helps `purlin {command}`: {}", one_line(&refusal)));
         Ok(None)
     }
 
-    fn say_refused(&mut self, refusal: &str) {
+    fn report_refusal(&mut self, refusal: &str) {
         (self.progress)(&format!("    {}", one_line(refusal)));
     }
 
     /// Sends SIGTERM to these nodes at once, and waits for them.
-    async fn stop(&mut self, numbers: &[usize]) -> Result<(), Halt> {
+    async fn stop(&mut self, numbers: &[usize]) -> Result<(), StopReason> {
         if self.promises.is_whole() {
             let replicas = self.pair_replicas().await?;
             self.promises.set_replicas(replicas, self.site.nodes.len());
         }
         let ids = self.ids(numbers);
         self.promises.stop(&ids);
-        self.announce_owed();
+        self.record_required_keys();
         (self.progress)(&format!("  stop {numbers:?}"));
         for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.terminate()?;
@@ -323,7 +325,7 @@ impl<'a> Operator<'a> {
     async fn wait_ended(&mut self, numbers: &[usize], otherwise: &str) -> Result<(), Error> {
         for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             if !node.wait().await? {
-                self.world.recorder.fault(DOWN, node.last_words(otherwise), true);
+                self.world.recorder.fault(DOWN, node.describe_exit(otherwise), true);
             }
         }
         Ok(())
@@ -334,14 +336,14 @@ impl<'a> Operator<'a> {
         self.site.launch(numbers).await?;
         let ids = self.ids(numbers);
         self.promises.start(&ids);
-        self.announce_owed();
+        self.record_required_keys();
         Ok(())
     }
 
-    async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Halt> {
+    async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, StopReason> {
         let until = Instant::now() + HEALTHY_MAX;
         let replicas = retry_until(until, LOOK_EVERY, || self.world.pair_replicas()).await;
-        replicas.map_err(|error| Halt::Unhealthy(error.to_string()))
+        replicas.map_err(|error| StopReason::Unhealthy(error.to_string()))
     }
 
     fn ids(&mut self, numbers: &[usize]) -> Vec<i32> {

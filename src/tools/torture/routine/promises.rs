@@ -40,7 +40,7 @@ impl Promises {
     }
 
     /// Whether the partition must accept writes, given that a majority of the voters runs.
-    pub(super) fn is_owed(&self, partition: &PairPartition) -> bool {
+    pub(super) fn must_accept_writes(&self, partition: &PairPartition) -> bool {
         let replicas = self.replicas.get(&partition.key).map_or(&[][..], Vec::as_slice);
         let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();
         let needed = match partition.acks {
@@ -74,8 +74,9 @@ mod tests {
             stops.iter().for_each(|ids| promises.stop(ids));
             promises.start(starts);
             let pair = Pair { factor, insync_min };
-            let is_owed = |acks| promises.is_owed(&PairPartition { key: Key(0), pair, acks });
-            match (is_owed(Acks::All), is_owed(Acks::Leader)) {
+            let must_accept_writes =
+                |acks| promises.must_accept_writes(&PairPartition { key: Key(0), pair, acks });
+            match (must_accept_writes(Acks::All), must_accept_writes(Acks::Leader)) {
                 (true, _) => 'a',
                 (false, true) => '1',
                 (false, false) => '-',

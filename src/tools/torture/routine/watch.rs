@@ -32,7 +32,7 @@ impl Health {
     pub(super) async fn query(&mut self) -> Result<u64, String> {
         let words = ["cluster", "health", "-o", "json"];
         let done = self.tools.on_cluster(self.name, &words, None).await;
-        let report = done.json().ok_or_else(|| done.said())?;
+        let report = done.json().ok_or_else(|| done.summary())?;
         let before = std::mem::take(&mut self.last_findings);
         for finding in report["findings"].as_array().into_iter().flatten() {
             let text = |key: &str| finding[key].as_str().unwrap_or_default().to_owned();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(crate) enum Links {
     /// Each node has a namespace of its own.
-    Apart(Network),
+    Namespaces(Network),
     /// The nodes share the loopback, behind relays.
     Relayed(Relays),
 }
@@ -22,7 +22,7 @@ impl Links {
         is_direct: bool,
     ) -> (String, [u16; 4], Option<String>) {
         match self {
-            Self::Apart(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
+            Self::Namespaces(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
             Self::Relayed(relays) => {
                 (relays.home(node), relays.ports(), (!is_direct).then(|| relays.address(node)))
             }
@@ -32,7 +32,7 @@ impl Links {
     /// Nothing of `from` reaches `to` any more.
     pub(crate) fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
         match self {
-            Self::Apart(network) => network.drop_packets(from, to),
+            Self::Namespaces(network) => network.drop_packets(from, to),
             Self::Relayed(relays) => {
                 relays.drop_packets(from, to);
                 Ok(())
@@ -49,7 +49,7 @@ impl Links {
     /// Nothing of the clients reaches the node any more.
     pub(crate) fn drop_packets_of_clients(&self, to: usize) -> io::Result<()> {
         match self {
-            Self::Apart(network) => network.drop_packets_of_clients(to),
+            Self::Namespaces(network) => network.drop_packets_of_clients(to),
             Self::Relayed(relays) => {
                 relays.drop_packets_of_clients(to);
                 Ok(())
@@ -60,7 +60,7 @@ impl Links {
     /// Loses `percent` percent of the packets to the node. Relays delay them instead.
     pub(crate) fn lose_packets(&self, to: usize, percent: u8) -> io::Result<()> {
         match self {
-            Self::Apart(network) => network.lose_packets(to, percent),
+            Self::Namespaces(network) => network.lose_packets(to, percent),
             Self::Relayed(relays) => {
                 relays.lose_packets(to, percent);
                 Ok(())
@@ -71,7 +71,7 @@ impl Links {
     /// The node gets no more than so many kB a second.
     pub(crate) fn slow_down(&self, to: usize, kbytes_per_second: u32) -> io::Result<()> {
         match self {
-            Self::Apart(network) => network.slow_down(to, kbytes_per_second),
+            Self::Namespaces(network) => network.slow_down(to, kbytes_per_second),
             Self::Relayed(relays) => {
                 relays.slow_down(to, kbytes_per_second);
                 Ok(())
@@ -87,7 +87,7 @@ impl Links {
         until: Instant,
     ) -> io::Result<()> {
         match self {
-            Self::Apart(_) => Err(io::Error::other("only relays can slow links for a time")),
+            Self::Namespaces(_) => Err(io::Error::other("only relays can slow links for a time")),
             Self::Relayed(relays) => {
                 relays.slow_peers(to, bytes_per_second, until.into());
                 Ok(())
@@ -98,7 +98,7 @@ impl Links {
     /// Sets the round-trip time between nodes.
     pub(crate) fn delay(&self, round_trip: Duration) -> io::Result<()> {
         match self {
-            Self::Apart(_) => Err(io::Error::other("only relays can delay links")),
+            Self::Namespaces(_) => Err(io::Error::other("only relays can delay links")),
             Self::Relayed(relays) => {
                 relays.delay(round_trip);
                 Ok(())
@@ -109,7 +109,7 @@ impl Links {
     /// Everything passes again.
     pub(crate) fn heal(&self) -> io::Result<()> {
         match self {
-            Self::Apart(network) => network.heal(),
+            Self::Namespaces(network) => network.heal(),
             Self::Relayed(relays) => {
                 relays.heal();
                 Ok(())

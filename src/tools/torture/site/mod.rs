@@ -79,7 +79,7 @@ pub(super) struct Plan {
     /// Set for a secure cluster.
     pub(super) secrets: Option<Secrets>,
     /// Whether this process runs in the namespaces of `network::enter`.
-    pub(super) is_apart: bool,
+    pub(super) uses_namespaces: bool,
     /// Whether each node's disk forgets what was not synced when its power is cut.
     pub(super) has_disks: bool,
     /// The real file system on that disk, if any.
@@ -105,12 +105,12 @@ pub(super) struct Site {
 impl Site {
     /// Starts the nodes, one after the other, and waits until all serve.
     pub(super) async fn start(plan: Plan) -> Result<Self, Error> {
-        if plan.is_apart {
+        if plan.uses_namespaces {
             network::enable_loopback()?;
         }
         // The links include a spare number, for a node that joins later.
-        let links = match plan.is_apart && !plan.has_delays && !plan.has_bucket {
-            true => Links::Apart(Network::new(plan.nodes + 1)?),
+        let links = match plan.uses_namespaces && !plan.has_delays && !plan.has_bucket {
+            true => Links::Namespaces(Network::new(plan.nodes + 1)?),
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
         let bucket = plan.has_bucket.then(s3::Server::start).transpose()?.map(Into::into);
@@ -292,7 +292,7 @@ impl Site {
         let down = |node: &&mut Node| numbers.contains(&node.number) && node.state == State::Down;
         for node in self.nodes.iter_mut().filter(down) {
             if !node.wait().await? {
-                stuck.push(node.last_words(NOT_STOPPED));
+                stuck.push(node.describe_exit(NOT_STOPPED));
             }
             node.launch(&["start"])?;
         }
@@ -309,7 +309,7 @@ impl Site {
 
     /// Kills nodes in the same moment, and waits until they are gone.
     pub(super) async fn kill(&mut self, numbers: &[usize]) -> Result<(), Error> {
-        self.strike_down(numbers)?;
+        self.send_kill(numbers)?;
         for node in self.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.wait().await?;
         }
@@ -317,7 +317,7 @@ impl Site {
     }
 
     /// Sends SIGKILL to these nodes, without waiting for them.
-    fn strike_down(&mut self, numbers: &[usize]) -> Result<(), Error> {
+    fn send_kill(&mut self, numbers: &[usize]) -> Result<(), Error> {
         let mut hit = self.nodes.iter_mut().filter(|node| numbers.contains(&node.number));
         hit.try_for_each(Node::kill)
     }
@@ -328,7 +328,7 @@ impl Site {
         numbers: &[usize],
         cut: impl Fn(usize) -> Cut,
     ) -> Result<(), Error> {
-        self.strike_down(numbers)?;
+        self.send_kill(numbers)?;
         // A killed process finishes its current sync. With the power off, that sync saves nothing.
         self.on_disks(numbers, PowerDisk::power_off);
         self.kill(numbers).await?;
@@ -351,10 +351,10 @@ impl Site {
     }
 
     /// Ends the nodes and leaves what they stored below `node-N`, for people to look at.
-    pub(super) fn lay_out(mut self) -> io::Result<()> {
+    pub(super) fn export_files(mut self) -> io::Result<()> {
         self.end_nodes();
         self.save_bucket()?;
-        std::mem::take(&mut self.disks).into_iter().try_for_each(PowerDisk::lay_out)
+        std::mem::take(&mut self.disks).into_iter().try_for_each(PowerDisk::export_files)
     }
 
     fn end_nodes(&mut self) {

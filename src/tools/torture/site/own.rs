@@ -13,7 +13,7 @@ pub struct Own {
     /// A deliberate bug that is enabled in every node, to prove that the checks find it.
     pub mutant: Option<String>,
     /// Whether this process is in namespaces of its own.
-    pub is_apart: bool,
+    pub uses_namespaces: bool,
     /// The real file system between a node and its simulated disk, if any.
     pub file_system: Option<FileSystem>,
 }

@@ -35,7 +35,7 @@ pub(crate) struct Node {
     pub(crate) state: State,
     pub(crate) data: PathBuf,
     /// Whether it runs in a namespace of its own.
-    is_apart: bool,
+    uses_namespaces: bool,
     /// Whether it uses the run's bucket, and must reach no other.
     has_bucket: bool,
     has_http: bool,
@@ -66,7 +66,7 @@ impl Node {
             id: 0,
             state: State::Down,
             data,
-            is_apart: matches!(links, Links::Apart(_)),
+            uses_namespaces: matches!(links, Links::Namespaces(_)),
             has_bucket: plan.has_bucket,
             has_http: plan.has_http,
             listeners: ports.map(|port| format!("{home}:{port}")),
@@ -108,13 +108,17 @@ impl Node {
     }
 
     /// The file that receives the node's standard output.
-    fn said(&self) -> PathBuf {
+    fn stdout_file(&self) -> PathBuf {
         self.folder.join(format!("node-{}.out", self.number))
     }
 
     /// Starts the process with `node HOW…`.
     pub(super) fn launch(&mut self, how: &[&str]) -> Result<(), Error> {
-        let around = if self.is_apart { Network::within(self.number) } else { network::tied() };
+        let around = if self.uses_namespaces {
+            Network::within(self.number)
+        } else {
+            network::die_with_parent()
+        };
         let mut command = network::wrapped(&around, &self.binary);
         // The nodes must not inherit the variables that configure this command.
         for (name, _) in std::env::vars_os() {
@@ -145,7 +149,7 @@ impl Node {
             // Ctrl-C is for the run, not for the nodes.
             .process_group(0)
             .stdin(Stdio::null())
-            .stdout(File::create(self.said())?)
+            .stdout(File::create(self.stdout_file())?)
             .stderr(log)
             .spawn()?;
         self.child = Some(child);
@@ -162,9 +166,9 @@ impl Node {
     pub(super) async fn wait_ready(&mut self) -> Result<(), Error> {
         let begun = Instant::now();
         loop {
-            let said = fs::read_to_string(self.said())?;
+            let said = fs::read_to_string(self.stdout_file())?;
             if let Some(line) = said.lines().next().filter(|line| line.starts_with("ready ")) {
-                return self.learn(line);
+                return self.parse_ready_line(line);
             }
             if !self.runs()? {
                 return Err(self.failed("ended before it was ready"));
@@ -176,7 +180,7 @@ impl Node {
         }
     }
 
-    fn learn(&mut self, ready: &str) -> Result<(), Error> {
+    fn parse_ready_line(&mut self, ready: &str) -> Result<(), Error> {
         let field = |name: &str| {
             let mut fields = ready.split_whitespace().filter_map(|word| word.split_once('='));
             fields.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
@@ -206,7 +210,7 @@ impl Node {
     }
 
     /// A message that says `what` the node did, with the end of its log.
-    pub(crate) fn last_words(&self, what: &str) -> String {
+    pub(crate) fn describe_exit(&self, what: &str) -> String {
         self.failed(what).to_string()
     }
 

@@ -65,7 +65,7 @@ impl Proxy {
         let log = folder.join("proxy.log");
         fs::create_dir_all(&folder)?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let mut command = network::wrapped(&network::tied(), &program);
+        let mut command = network::wrapped(&network::die_with_parent(), &program);
         match kind {
             ProxyKind::Nginx => {
                 fs::write(&config, nginx_config(address, nodes, has_tls))?;

@@ -59,7 +59,7 @@ impl Role {
     ];
 
     /// Records an error for the checker of a routine run, and returns its text.
-    pub(super) fn met(self, world: &World, error: &Error) -> String {
+    pub(super) fn record_error(self, world: &World, error: &Error) -> String {
         let role = match self {
             Self::LeaderAcks | Self::PairWriter(Acks::Leader) => "acks=1 producer",
             Self::PairWriter(Acks::All) => "acks=all producer",
@@ -122,7 +122,7 @@ impl Applications {
 
     fn launch(&mut self, role: Role) {
         let (stop, stopping) = shutdown::channel();
-        let task = spawn::spawn("torture application", live(self.world.clone(), role, stopping));
+        let task = spawn::spawn("torture application", run(self.world.clone(), role, stopping));
         self.instances.push_back(Instance { role, stop, task });
     }
 
@@ -138,10 +138,10 @@ impl Applications {
 }
 
 /// Starts the application again after each error, as its supervisor would.
-async fn live(world: Arc<World>, role: Role, stop: Shutdown) {
+async fn run(world: Arc<World>, role: Role, stop: Shutdown) {
     while !stop.has_begun() {
         if let Err(error) = work(&world, role, &stop).await {
-            role.met(&world, &error);
+            role.record_error(&world, &error);
             sleep(RETRY_BACKOFF).await;
         }
     }
@@ -193,7 +193,7 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
     let cluster = match connect(world).await {
         Ok(cluster) => cluster,
         Err(error) => {
-            let what = format!("a burst was not written: {}", role.met(world, &error));
+            let what = format!("a burst was not written: {}", role.record_error(world, &error));
             return world.recorder.fault(CAVEAT, what, true);
         }
     };
@@ -250,13 +250,13 @@ impl Writer {
                 world.recorder.note(*process, Kind::Ok, stored, None);
             }
             Err(error) => {
-                let text = role.met(world, &error);
+                let text = role.record_error(world, &error);
                 world.recorder.note(*process, Kind::Info, invoked, Some(text));
                 // These records may yet be stored, behind later ones.
                 *process = world.new_process();
                 sleep(RETRY_BACKOFF).await;
                 if let Self::Once(sender) = self {
-                    let (topic, _) = world.place(key);
+                    let (topic, _) = world.topic_partition(key);
                     // If this fails, so does the next write.
                     let _ = sender.cluster.refresh(Some(&[&topic])).await;
                 }
@@ -302,7 +302,7 @@ impl Sender {
     /// Sends a batch, and returns its base offset.
     async fn send(&self, world: &World, key: Key, values: &[Value]) -> Result<LogOffset, Error> {
         let Self { ref cluster, acks, width } = *self;
-        let (topic, partition) = world.place(key);
+        let (topic, partition) = world.topic_partition(key);
         let refused = |code| Error::refused(format!("{topic}-{partition}"), code, None);
         let nobody = || refused(ErrorCode::LeaderNotAvailable);
         if cluster.topic(&topic).is_none() {
@@ -368,7 +368,7 @@ async fn commit(
 }
 
 pub(super) fn record(world: &World, key: Key, value: Value) -> ProducerRecord {
-    let (topic, partition) = world.place(key);
+    let (topic, partition) = world.topic_partition(key);
     let record = ProducerRecord::new(Arc::from(topic), value.to_string());
     ProducerRecord { partition: Some(partition), ..record }
 }

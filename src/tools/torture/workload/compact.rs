@@ -28,7 +28,7 @@ pub(super) fn register(key: u64) -> Register {
 }
 
 /// Writes bursts of records until the run is over.
-pub(super) async fn live(world: Arc<World>) {
+pub(super) async fn run(world: Arc<World>) {
     let process = world.new_process();
     let mut written: BTreeMap<u64, u64> = BTreeMap::new();
     let begun = Instant::now();
@@ -76,7 +76,7 @@ async fn write(
         let (kind, error) = match sent {
             Ok(delivery) => match delivery.wait().await {
                 Ok(_) => {
-                    world.worked(Workload::Compact);
+                    world.mark_succeeded(Workload::Compact);
                     (Kind::Ok, None)
                 }
                 Err(error) => (Kind::Info, Some(error)),

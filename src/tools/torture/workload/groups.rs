@@ -27,7 +27,7 @@ const POLL_MAX: Duration = Duration::from_millis(500);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs one member after another until the run is over.
-pub(super) async fn live(world: Arc<World>) {
+pub(super) async fn run(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         let action = Action::Subscribe(world.keys());
@@ -36,7 +36,7 @@ pub(super) async fn live(world: Arc<World>) {
             Ok(consumer) => {
                 world.recorder.note(process, Kind::Ok, action, None);
                 let member = Member::new(world.clone(), process, consumer);
-                if let Some(held) = member.live().await {
+                if let Some(held) = member.run().await {
                     zombie::commit(&world, process, held).await;
                 }
             }
@@ -107,7 +107,7 @@ impl Member {
 
     /// Reads and commits until the member ends. After some crashes it returns the membership, with
     /// which a zombie then tries to commit.
-    async fn live(mut self) -> Option<Membership> {
+    async fn run(mut self) -> Option<Membership> {
         let mut chance = self.world.chance(self.process);
         while !self.world.is_over() {
             let went_well = self.read().await;
@@ -157,7 +157,7 @@ impl Member {
             Ok(Ok(next)) => next,
             Ok(Err(error)) => {
                 self.note(Kind::Invoke, empty.clone(), None);
-                self.note(Kind::Info, empty, Some(Role::Member.met(&self.world, &error)));
+                self.note(Kind::Info, empty, Some(Role::Member.record_error(&self.world, &error)));
                 return false;
             }
             Err(_) => return true,
@@ -170,7 +170,7 @@ impl Member {
                 self.note(Kind::Invoke, empty, None);
                 let mut seen = BTreeMap::new();
                 let taken = take(&self.world, batch, &mut seen);
-                let error = taken.err().map(|error| Role::Member.met(&self.world, &error));
+                let error = taken.err().map(|error| Role::Member.record_error(&self.world, &error));
                 let went_well = error.is_none();
                 self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
                 went_well
@@ -230,12 +230,12 @@ impl Member {
         let result = timeout(Duration::from_secs(10), self.consumer.commit()).await;
         let error = match result {
             Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(Role::Member.met(&self.world, &error)),
+            Ok(Err(error)) => Some(Role::Member.record_error(&self.world, &error)),
             Err(_) => Some("timed out".to_owned()),
         };
         if error.is_none() {
             self.committed = offsets;
-            self.world.worked(Workload::Groups);
+            self.world.mark_succeeded(Workload::Groups);
         }
         self.world.recorder.end(self.process, action, error);
     }

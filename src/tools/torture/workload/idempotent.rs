@@ -40,7 +40,7 @@ pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of one attempt to send a batch.
-enum Fate {
+enum SendResult {
     /// The batch is stored, at this offset if the broker returned one.
     Stored(Option<LogOffset>),
     /// The error is retriable, or no response arrived.
@@ -77,11 +77,11 @@ struct Client {
 }
 
 /// Runs one producer after another until the run is over.
-pub(super) async fn live(world: Arc<World>) {
+pub(super) async fn run(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         match Client::start(world.clone(), process).await {
-            Ok(client) => client.live().await,
+            Ok(client) => client.run().await,
             // The producer did not start, so there is nothing to record.
             Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
         }
@@ -105,7 +105,7 @@ impl Client {
     }
 
     /// Sends until a batch fails for good, after which later batches would be out of sequence.
-    async fn live(mut self) {
+    async fn run(mut self) {
         let keys = self.world.keys();
         while !self.world.is_over() {
             let index = usize::try_from(self.chance.below(keys.len() as u64)).unwrap_or_default();
@@ -114,7 +114,7 @@ impl Client {
                 return;
             }
             // A new leader must recognize every remembered batch.
-            let (topic, partition) = self.world.place(key);
+            let (topic, partition) = self.world.topic_partition(key);
             let leader = self.cluster.leader(&topic, partition).map(|(leader, _)| leader);
             if let Some(leader) = leader
                 && self.leaders.insert(key, leader).is_some_and(|before| before != leader)
@@ -164,7 +164,7 @@ impl Client {
         let mut is_nowhere = true;
         loop {
             match self.produce(key, batch.clone()).await {
-                Fate::Stored(base) => {
+                SendResult::Stored(base) => {
                     self.note(Kind::Ok, sends(base), None);
                     let next = sequence.wrapping_add(i32::try_from(count).unwrap_or_default());
                     self.sequences.insert(key, next);
@@ -177,7 +177,7 @@ impl Client {
                     }
                     return true;
                 }
-                Fate::Again(code) => {
+                SendResult::Again(code) => {
                     is_nowhere &= code.is_some_and(is_left_out);
                     if Instant::now() >= until {
                         let kind = if is_nowhere { Kind::Fail } else { Kind::Info };
@@ -186,7 +186,7 @@ impl Client {
                     }
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Fate::Refused(code) => {
+                SendResult::Refused(code) => {
                     is_nowhere &= is_left_out(code);
                     let kind = if is_nowhere { Kind::Fail } else { Kind::Info };
                     self.note(kind, sends(None), Some(code.to_string()));
@@ -204,8 +204,8 @@ impl Client {
         else {
             return;
         };
-        let Fate::Stored(found) = self.produce(key, batch).await else { return };
-        self.world.worked(Workload::Idempotent);
+        let SendResult::Stored(found) = self.produce(key, batch).await else { return };
+        self.world.mark_succeeded(Workload::Idempotent);
         let Some(one) = self.stored.get_mut(&key).and_then(|all| all.get_mut(index)) else {
             return;
         };
@@ -224,16 +224,16 @@ impl Client {
     }
 
     /// Hands a batch to the leader, once.
-    async fn produce(&self, key: Key, batch: Bytes) -> Fate {
-        let (topic, partition) = self.world.place(key);
+    async fn produce(&self, key: Key, batch: Bytes) -> SendResult {
+        let (topic, partition) = self.world.topic_partition(key);
         match send_request(&self.cluster, &topic, partition, batch).await {
-            Ok((ErrorCode::None, base)) => Fate::Stored(Some(base)),
-            Ok((ErrorCode::DuplicateSequenceNumber, _)) => Fate::Stored(None),
-            Ok((code, _)) if !code.is_retriable() => Fate::Refused(code),
+            Ok((ErrorCode::None, base)) => SendResult::Stored(Some(base)),
+            Ok((ErrorCode::DuplicateSequenceNumber, _)) => SendResult::Stored(None),
+            Ok((code, _)) if !code.is_retriable() => SendResult::Refused(code),
             other => {
                 // The leader may have changed. If the refresh fails, the next attempt repeats it.
                 let _ = self.cluster.refresh(Some(&[&topic])).await;
-                Fate::Again(other.ok().map(|(code, _)| code))
+                SendResult::Again(other.ok().map(|(code, _)| code))
             }
         }
     }

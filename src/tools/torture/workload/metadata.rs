@@ -61,7 +61,7 @@ pub(super) async fn write(world: Arc<World>) {
             let result = admin.alter_configs(&resource, &[set(SETTING), second], false).await;
             error = result.err().map(|error| error.to_string());
             if error.is_none() {
-                world.worked(Workload::Metadata);
+                world.mark_succeeded(Workload::Metadata);
                 world.write_gate.acknowledged.store(value, Ordering::SeqCst);
             }
             world.recorder.end(process, action, error.clone());

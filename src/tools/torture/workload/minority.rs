@@ -73,7 +73,7 @@ pub(crate) async fn writable_keys(world: &World, isolated: &[NodeId]) -> Result<
 }
 
 /// A producer and a consumer that were given the address of one node only.
-pub(crate) struct Pinned {
+pub(crate) struct PinnedClient {
     address: Address,
     cluster: Arc<Cluster>,
     sender: Sender,
@@ -83,7 +83,7 @@ pub(crate) struct Pinned {
     keys: Vec<Key>,
 }
 
-impl Pinned {
+impl PinnedClient {
     pub(crate) async fn connect(
         world: &World,
         address: &Address,
@@ -104,7 +104,7 @@ impl Pinned {
         let own = world.connect(vec![address.clone()], "torture-minority").await?;
         let mut consumer = Consumer::new(own, options);
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in keys.iter().map(|key| world.place(*key)) {
+        for (topic, partition) in keys.iter().map(|key| world.topic_partition(*key)) {
             partitions.entry(topic).or_default().push(partition);
         }
         for (topic, partitions) in partitions {
@@ -162,7 +162,7 @@ impl Pinned {
 
 /// Starts a client on a node that is already isolated, as an application would: until it works.
 pub(crate) async fn join_late(world: &World, address: &Address, goal: &Goal, until: Instant) {
-    match retry_until(until, RETRY_BACKOFF, || Pinned::connect(world, address, goal)).await {
+    match retry_until(until, RETRY_BACKOFF, || PinnedClient::connect(world, address, goal)).await {
         Ok(client) => client.escape(world, until).await,
         Err(error) => {
             let what = format!("no client could start at the isolated node {address}: {error}");
@@ -311,7 +311,7 @@ async fn fetch(
     key: Key,
     offset: LogOffset,
 ) -> Result<PartitionData, Error> {
-    let (topic, partition) = world.place(key);
+    let (topic, partition) = world.topic_partition(key);
     let row = requests::fetch_row(partition, LeaderEpoch::NONE, Offset(offset), 1 << 20);
     let request = requests::fetch([(&*topic, TopicId::ZERO, row)], 0, 0, 1 << 20);
     let limit = Duration::from_millis(CLIENT_TIMEOUT_MS);

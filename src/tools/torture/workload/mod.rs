@@ -99,7 +99,7 @@ impl World {
             let version = admin.metadata_version().await?;
             world.load.has_unchosen_factor = version.supports(Feature::GrowingReplication);
         }
-        if let Err(error) = world.make_topics(&admin).await {
+        if let Err(error) = world.create_topics(&admin).await {
             world.delete_topics().await;
             return Err(error);
         }
@@ -117,7 +117,7 @@ impl World {
         Ok(world)
     }
 
-    async fn make_topics(&self, admin: &Admin) -> Result<(), Error> {
+    async fn create_topics(&self, admin: &Admin) -> Result<(), Error> {
         for number in 0..self.load.topics {
             let least = self.min_isr(number).to_string();
             let mut configs = KEEPS_ALL.to_vec();
@@ -128,7 +128,7 @@ impl World {
             }
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }
-        self.make_pair_topics(admin).await?;
+        self.create_pair_topics(admin).await?;
         if self.load.http.is_some() {
             let mut configs = KEEPS_ALL.to_vec();
             configs.extend(self.can_spare_one().then_some(("min.insync.replicas", "2")));
@@ -161,7 +161,7 @@ impl World {
             match workload {
                 Workload::Queue => {
                     for _ in 0..self.load.clients {
-                        running.push(spawn::spawn("torture queue", queue::live(self.clone())));
+                        running.push(spawn::spawn("torture queue", queue::run(self.clone())));
                     }
                     running
                         .push(spawn::spawn("torture watermarks", watch::watermarks(self.clone())));
@@ -169,23 +169,23 @@ impl World {
                 Workload::Idempotent => {
                     for _ in 0..idempotent::PROCESSES {
                         running
-                            .push(spawn::spawn("torture repeats", idempotent::live(self.clone())));
+                            .push(spawn::spawn("torture repeats", idempotent::run(self.clone())));
                     }
                 }
                 Workload::Groups => {
                     // The members need a writer, even without the workload `queue`.
                     if !self.load.workloads.contains(&Workload::Queue) {
                         for _ in 0..self.load.clients.div_ceil(2) {
-                            running.push(spawn::spawn("torture queue", queue::live(self.clone())));
+                            running.push(spawn::spawn("torture queue", queue::run(self.clone())));
                         }
                     }
                     for _ in 0..groups::MEMBERS {
-                        running.push(spawn::spawn("torture member", groups::live(self.clone())));
+                        running.push(spawn::spawn("torture member", groups::run(self.clone())));
                     }
                     running.push(spawn::spawn("torture offsets", watch::committed(self.clone())));
                 }
                 Workload::Compact => {
-                    running.push(spawn::spawn("torture compaction", compact::live(self.clone())));
+                    running.push(spawn::spawn("torture compaction", compact::run(self.clone())));
                 }
                 Workload::Metadata => {
                     running.push(spawn::spawn("torture settings", metadata::write(self.clone())));
@@ -196,10 +196,10 @@ impl World {
             }
         }
         for _ in (0..pipelined::PROCESSES).filter(|_| self.load.has_pipelined) {
-            running.push(spawn::spawn("torture pipelined", pipelined::live(self.clone())));
+            running.push(spawn::spawn("torture pipelined", pipelined::run(self.clone())));
         }
         for slot in (0..txn::SLOTS).filter(|_| self.load.has_txn) {
-            running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
+            running.push(spawn::spawn("torture txn", txn::run(self.clone(), slot)));
         }
         running.extend(state::StateWorkload::of(self).iter().flat_map(state::StateWorkload::start));
         running

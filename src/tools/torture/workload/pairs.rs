@@ -88,7 +88,7 @@ impl World {
             .collect()
     }
 
-    pub(super) async fn make_pair_topics(&self, admin: &Admin) -> Result<(), Error> {
+    pub(super) async fn create_pair_topics(&self, admin: &Admin) -> Result<(), Error> {
         for (name, pair) in self.pair_topics() {
             let config = ("min.insync.replicas".to_owned(), pair.insync_min.to_string());
             let topic = NewTopic {

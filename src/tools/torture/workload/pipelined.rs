@@ -49,7 +49,7 @@ struct Producer<'a> {
 }
 
 /// Runs one producer after another until the run is over.
-pub(super) async fn live(world: Arc<World>) {
+pub(super) async fn run(world: Arc<World>) {
     while !world.is_over() {
         if produce(&world).await.is_err() {
             sleep(RETRY_BACKOFF).await;
@@ -111,7 +111,7 @@ impl Producer<'_> {
             if acknowledged == burst.len() {
                 return Ok(());
             }
-            let (topic, _) = self.world.place(self.key);
+            let (topic, _) = self.world.topic_partition(self.key);
             // After a failure, the next attempt uses the old metadata.
             let _ = self.cluster.refresh(Some(&[topic.as_str()])).await;
             sleep(RETRY_BACKOFF).await;
@@ -121,7 +121,7 @@ impl Producer<'_> {
 
     /// Sends the batches on one connection, and returns the responses up to the first missing one.
     async fn attempt(&mut self, batches: &[Batch]) -> Option<Vec<(ErrorCode, LogOffset)>> {
-        let (topic, partition) = self.world.place(self.key);
+        let (topic, partition) = self.world.topic_partition(self.key);
         let info = match self.cluster.topic(&topic) {
             Some(info) => info,
             None => self.cluster.require_topic(&topic).await.ok()?,

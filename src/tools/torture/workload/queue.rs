@@ -1,7 +1,7 @@
 //! Processes that send records in bursts and read partitions of their choice (Jepsen's `send`, `poll`,
 //! `assign`, `crash`).
 
-use super::driver::{Reader, Seen, Sender, Trouble, UnderWay};
+use super::driver::{ClientError, InFlight, Reader, Seen, Sender};
 use super::options::RETRY_BACKOFF;
 use super::{Workload, World};
 use crate::history::{Action, Assign, Key, Kind, Process, Step, Value};
@@ -46,11 +46,11 @@ struct Client {
 }
 
 /// Runs one process after another until the run is over.
-pub(super) async fn live(world: Arc<World>) {
+pub(super) async fn run(world: Arc<World>) {
     while !world.is_over() {
         let process = world.new_process();
         match Client::start(world.clone(), process).await {
-            Ok(client) => client.live().await,
+            Ok(client) => client.run().await,
             // The client did not start, so there is nothing to record.
             Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
         }
@@ -58,13 +58,13 @@ pub(super) async fn live(world: Arc<World>) {
 }
 
 impl Client {
-    async fn start(world: Arc<World>, process: Process) -> Result<Self, Trouble> {
+    async fn start(world: Arc<World>, process: Process) -> Result<Self, ClientError> {
         let sender = Sender::start(&world).await?;
         let reader = Reader::new(&world)?;
         Ok(Self { chance: world.chance(process), world, process, sender, reader })
     }
 
-    async fn live(mut self) {
+    async fn run(mut self) {
         // Each process sends an equal share of the rate.
         let per_second = (self.world.load.rate / u64::from(self.world.load.clients).max(1)).max(1);
         let burst_max = BURST_MAX.max(2 * per_second / BURSTS_PER_SECOND);
@@ -128,7 +128,7 @@ impl Client {
             })
             .collect();
         if send(&self.world, self.process, &self.sender, records).await {
-            self.world.worked(Workload::Queue);
+            self.world.mark_succeeded(Workload::Queue);
         }
         count
     }
@@ -179,10 +179,10 @@ pub(super) async fn send(
     let step = |(key, value): &(Key, Value)| Step::Send { key: *key, value: *value, offset: None };
     let steps: Vec<Step> = records.iter().map(step).collect();
     world.recorder.note(process, Kind::Invoke, Action::Steps(steps.clone()), None);
-    let mut under_way: Vec<((Key, Value), UnderWay)> = Vec::new();
-    let mut error: Option<Trouble> = None;
+    let mut under_way: Vec<((Key, Value), InFlight)> = Vec::new();
+    let mut error: Option<ClientError> = None;
     for (key, value) in records {
-        let (topic, partition) = world.place(key);
+        let (topic, partition) = world.topic_partition(key);
         match sender.send(topic, partition, format!("{value:<VALUE_BYTES$}")).await {
             Ok(one) => under_way.push(((key, value), one)),
             Err(why) => error = Some(why),

@@ -147,20 +147,20 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> R
 /// # Errors
 /// When a node does not answer.
 pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Error> {
-    let fates = world.recorder.look(fates);
+    let last_changes = world.recorder.look(last_changes);
     let cluster = world.cluster("torture-topics").await?;
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
     for node in nodes {
         let until = Instant::now() + LEARN_MAX;
         let mut there = all(world, &cluster, node).await?;
         let is_wrong = |there: &BTreeSet<u64>| {
-            fates.iter().any(|(number, fate)| there.contains(number) != (*fate == MADE))
+            last_changes.iter().any(|(number, fate)| there.contains(number) != (*fate == MADE))
         };
         while is_wrong(&there) && Instant::now() < until {
             tokio::time::sleep(RETRY_BACKOFF).await;
             there = all(world, &cluster, node).await?;
         }
-        for (number, fate) in &fates {
+        for (number, fate) in &last_changes {
             let value = match (there.contains(number), *fate) {
                 (true, _) => Some(MADE),
                 (false, DELETED) => Some(DELETED),
@@ -173,19 +173,19 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
 }
 
 /// What was certainly done last to each topic.
-fn fates(ops: &[Op]) -> BTreeMap<u64, u64> {
-    let mut fates = BTreeMap::new();
+fn last_changes(ops: &[Op]) -> BTreeMap<u64, u64> {
+    let mut last_changes = BTreeMap::new();
     for op in ops.iter().filter(|op| op.kind != Kind::Invoke) {
         let Action::Write(register, value) = &op.action else { continue };
         let number = register.name.strip_prefix(REGISTER).and_then(|number| number.parse().ok());
         let Some(number) = number else { continue };
         if op.kind == Kind::Ok {
-            fates.insert(number, *value);
+            last_changes.insert(number, *value);
         } else {
-            fates.remove(&number);
+            last_changes.remove(&number);
         }
     }
-    fates
+    last_changes
 }
 
 /// The numbers of the topics that a node has.

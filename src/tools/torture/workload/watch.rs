@@ -54,7 +54,7 @@ async fn query_leaders(
     cluster.refresh(Some(&topics.iter().map(String::as_str).collect::<Vec<_>>())).await?;
     let snapshot = client.insert(cluster).snapshot();
     for key in world.keys() {
-        let (topic, index) = world.place(key);
+        let (topic, index) = world.topic_partition(key);
         // A node that is cut off reports leaders that have been replaced.
         if let Some(partition) =
             snapshot.topics.get(&topic).and_then(|topic| topic.partition(index))
@@ -87,7 +87,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
         };
         let action = |reported| Action::Watermark(Watermark { key: *key, reported });
         if world.recorder.query(process, action, query(&world, &client, *key)).await.is_err() {
-            let (topic, _) = world.place(*key);
+            let (topic, _) = world.topic_partition(*key);
             // The refresh sends the next request to the current leader.
             let _ = client.refresh(Some(&[&topic])).await;
         }
@@ -96,7 +96,7 @@ pub(super) async fn watermarks(world: Arc<World>) {
 }
 
 async fn query(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOffset), Error> {
-    let (topic, partition) = world.place(key);
+    let (topic, partition) = world.topic_partition(key);
     cluster.require_topic(&topic).await?;
     let closed = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
     let (leader, _) = cluster.leader(&topic, partition).ok_or_else(closed)?;

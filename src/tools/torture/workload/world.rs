@@ -211,7 +211,7 @@ impl World {
     }
 
     /// Takes note that something of a workload succeeded.
-    pub(super) fn worked(&self, workload: Workload) {
+    pub(super) fn mark_succeeded(&self, workload: Workload) {
         self.worked[workload as usize].store(true, Ordering::Relaxed);
     }
 
@@ -321,7 +321,7 @@ impl World {
     }
 
     /// The topic and partition of a key.
-    pub(crate) fn place(&self, key: Key) -> (String, i32) {
+    pub(crate) fn topic_partition(&self, key: Key) -> (String, i32) {
         let partition = i32::try_from(key.0 % self.load.partitions);
         (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
     }

@@ -1,6 +1,6 @@
 //! The sender and the reader of the workload `queue`, implemented with librdkafka.
 
-use super::{DELIVERY_MS_MAX, Seen, Trouble};
+use super::{ClientError, DELIVERY_MS_MAX, Seen};
 use crate::history::{Key, LogOffset};
 use crate::workload::World;
 use crate::workload::options::CLIENT_TIMEOUT_MS;
@@ -47,7 +47,7 @@ fn config(world: &World) -> ClientConfig {
 pub(in crate::workload) struct Sender(FutureProducer<Silent>);
 
 impl Sender {
-    pub(super) fn start(world: &World) -> Result<Self, Trouble> {
+    pub(super) fn start(world: &World) -> Result<Self, ClientError> {
         let mut config = config(world);
         config.set("enable.idempotence", "true").set("linger.ms", "0");
         config.set("message.timeout.ms", DELIVERY_MS_MAX.to_string());
@@ -60,14 +60,14 @@ impl Sender {
         topic: &str,
         partition: i32,
         value: &str,
-    ) -> Result<DeliveryFuture, Trouble> {
+    ) -> Result<DeliveryFuture, ClientError> {
         let record = FutureRecord::<(), str>::to(topic).partition(partition).payload(value);
         self.0.send_result(record).map_err(|(error, _)| error.to_string())
     }
 }
 
 /// Where a record was stored; negative when the broker did not tell.
-pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, Trouble> {
+pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, ClientError> {
     match delivery.await {
         Ok(Ok(stored)) => Ok(stored.offset),
         Ok(Err((error, _))) => Err(error.to_string()),
@@ -81,7 +81,7 @@ pub(in crate::workload) struct Reader {
     flows: bool,
 }
 
-fn consumer(world: &World) -> Result<StreamConsumer<Silent>, Trouble> {
+fn consumer(world: &World) -> Result<StreamConsumer<Silent>, ClientError> {
     let mut config = config(world);
     config.set("group.id", "torture-librdkafka").set("enable.auto.commit", "false");
     // An offset that is out of range must be an error, and not a silent reset.
@@ -107,14 +107,14 @@ impl Reader {
         world: &World,
         keys: &[Key],
         start: StartAt,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ClientError> {
         let start = match start {
             StartAt::Tail(count) => Offset::OffsetTail(count),
             _ => Offset::Beginning,
         };
         let mut list = TopicPartitionList::new();
         for key in keys {
-            let (topic, partition) = world.place(*key);
+            let (topic, partition) = world.topic_partition(*key);
             list.add_partition_offset(&topic, partition, start)
                 .map_err(|error| error.to_string())?;
         }
@@ -131,7 +131,7 @@ impl Reader {
         world: &World,
         time_limit: Duration,
         seen: &mut Seen,
-    ) -> Result<usize, Trouble> {
+    ) -> Result<usize, ClientError> {
         let Some(consumer) = &self.consumer else {
             tokio::time::sleep(time_limit).await;
             return Ok(0);

@@ -23,7 +23,7 @@ pub(super) const DELIVERY_MS_MAX: u64 = 8_000;
 const ABSENT: &str = "this build has no librdkafka";
 
 /// The text of an error, as the history records it.
-pub(super) type Trouble = String;
+pub(super) type ClientError = String;
 
 /// Records that were read: by key, in the order in which they came.
 pub(super) type Seen = BTreeMap<Key, Vec<(LogOffset, Value)>>;
@@ -37,14 +37,14 @@ pub(super) enum Sender {
 }
 
 /// A record in flight.
-pub(super) enum UnderWay {
+pub(super) enum InFlight {
     Native(Delivery),
     #[cfg(feature = "librdkafka")]
     Librdkafka(rdkafka::producer::DeliveryFuture),
 }
 
 impl Sender {
-    pub(super) async fn start(world: &World) -> Result<Self, Trouble> {
+    pub(super) async fn start(world: &World) -> Result<Self, ClientError> {
         if world.load.librdkafka {
             #[cfg(feature = "librdkafka")]
             return librdkafka::Sender::start(world).map(Self::Librdkafka);
@@ -63,7 +63,7 @@ impl Sender {
         topic: String,
         partition: i32,
         value: String,
-    ) -> Result<UnderWay, Trouble> {
+    ) -> Result<InFlight, ClientError> {
         match self {
             Self::Native(producer) => {
                 let record = ProducerRecord {
@@ -71,20 +71,20 @@ impl Sender {
                     ..ProducerRecord::new(Arc::from(topic), value)
                 };
                 let sent = producer.send(record).await;
-                sent.map(UnderWay::Native).map_err(|error| error.to_string())
+                sent.map(InFlight::Native).map_err(|error| error.to_string())
             }
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka(sender) => {
-                sender.send(&topic, partition, &value).map(UnderWay::Librdkafka)
+                sender.send(&topic, partition, &value).map(InFlight::Librdkafka)
             }
         }
     }
 }
 
-impl UnderWay {
+impl InFlight {
     /// Waits until the record is stored, and returns its offset if the broker gave one. After an
     /// error the outcome is unknown.
-    pub(super) async fn wait(self) -> Result<Option<LogOffset>, Trouble> {
+    pub(super) async fn wait(self) -> Result<Option<LogOffset>, ClientError> {
         let offset = match self {
             Self::Native(delivery) => {
                 delivery.wait().await.map_err(|error| error.to_string())?.offset.0
@@ -106,7 +106,7 @@ pub(super) enum Reader {
 }
 
 impl Reader {
-    pub(super) fn new(world: &World) -> Result<Self, Trouble> {
+    pub(super) fn new(world: &World) -> Result<Self, ClientError> {
         if world.load.librdkafka {
             #[cfg(feature = "librdkafka")]
             return Ok(Self::Librdkafka(librdkafka::Reader::new()));
@@ -122,7 +122,7 @@ impl Reader {
         world: &World,
         keys: &[Key],
         start: StartAt,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ClientError> {
         match self {
             Self::Native(consumer) => {
                 let cluster = world.cluster("torture-queue").await;
@@ -130,7 +130,7 @@ impl Reader {
                 let mut new = Consumer::new(cluster, consumer_options());
                 let mut trouble = None;
                 for key in keys {
-                    let (topic, partition) = world.place(*key);
+                    let (topic, partition) = world.topic_partition(*key);
                     let assigned = new.assign(&topic, &[partition], start).await;
                     trouble = trouble.or(assigned.err());
                 }
@@ -148,7 +148,7 @@ impl Reader {
         world: &World,
         time_limit: Duration,
         seen: &mut Seen,
-    ) -> Result<usize, Trouble> {
+    ) -> Result<usize, ClientError> {
         match self {
             Self::Native(None) => {
                 tokio::time::sleep(time_limit).await;

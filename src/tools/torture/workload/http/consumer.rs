@@ -8,7 +8,7 @@
 //!   record is written after a newer poll has begun.
 
 use super::growing::{Growing, Progress, advance, rows};
-use super::{Failure, rest_after};
+use super::{Failure, back_off_after};
 use crate::check::http::{Event, Offsets, Row};
 use crate::check::injection;
 use crate::workload::options::RETRY_BACKOFF;
@@ -73,11 +73,11 @@ impl Consumer {
         }
     }
 
-    pub(super) async fn live(mut self) {
+    pub(super) async fn run(mut self) {
         let run = self.run.clone();
         while !(run.world.is_over() && self.has_passed_all()) {
             if let Err(failure) = self.step().await {
-                rest_after(&run.world, ROLE, &failure).await;
+                back_off_after(&run.world, ROLE, &failure).await;
             }
             if self.progress.is_stalled(&run.world, ROLE, &self.received) {
                 break;

@@ -4,7 +4,7 @@
 
 use super::client::abandon_some;
 use super::cursor::{Cursor, Mode};
-use super::{Failure, Http, STALL_MAX, rest_after};
+use super::{Failure, Http, STALL_MAX, back_off_after};
 use crate::check::http::{Event, HTTP, Offsets, Row};
 use crate::check::{REACHED, UNREADABLE};
 use crate::history::Process;
@@ -57,7 +57,7 @@ impl Growing {
     }
 
     pub(super) fn note(&self, event: &Event) {
-        self.world.recorder.aside(HTTP, event);
+        self.world.recorder.background_event(HTTP, event);
     }
 
     pub(super) fn reached(&self, state: &str) {
@@ -115,7 +115,7 @@ impl Growing {
                     advance(&mut self.ends.lock(), &rows);
                     return self.note(&Event::Written(rows));
                 }
-                Err(failure) => rest_after(&self.world, WRITER, &failure).await,
+                Err(failure) => back_off_after(&self.world, WRITER, &failure).await,
             }
         }
         self.has_unknown_write.store(true, Ordering::Relaxed);
@@ -155,7 +155,7 @@ impl Growing {
                 Err(failure) => Some(failure),
             };
             match failure {
-                Some(failure) => rest_after(&self.world, READER, &failure).await,
+                Some(failure) => back_off_after(&self.world, READER, &failure).await,
                 None => tokio::time::sleep(RETRY_BACKOFF).await,
             }
             if progress.is_stalled(&self.world, READER, &next) {

@@ -36,24 +36,24 @@ impl Http {
         let mut running = Vec::new();
         for keys in world.keys().chunks(world.load.partitions as usize) {
             for mode in [Mode::Pages, Mode::Events] {
-                let writing = writer::live(world.clone(), self.clone(), keys.to_vec());
+                let writing = writer::run(world.clone(), self.clone(), keys.to_vec());
                 let reader = Reader::new(world.clone(), self.clone(), keys.to_vec(), mode);
                 running.push(spawn::spawn("torture http writer", writing));
-                running.push(spawn::spawn("torture http reader", reader.live()));
+                running.push(spawn::spawn("torture http reader", reader.run()));
             }
         }
         let growing = Growing::new(world.clone(), self.clone());
         for mode in [Mode::Pages, Mode::Events] {
             running.push(spawn::spawn("torture slow reader", growing.clone().read(mode)));
         }
-        running.push(spawn::spawn("torture v2 consumer", Consumer::new(growing.clone()).live()));
+        running.push(spawn::spawn("torture v2 consumer", Consumer::new(growing.clone()).run()));
         running.push(spawn::spawn("torture growth", growing.grow()));
         running
     }
 }
 
 /// Rests after a failure. Every request of a run is valid, so a refusal is an anomaly.
-pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
+pub(super) async fn back_off_after(world: &World, role: &str, failure: &Failure) {
     match failure {
         Failure::Refused(..) => {
             let role = role.to_owned();
@@ -67,7 +67,7 @@ pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
 }
 
 /// Tells the checker of a routine run how long a process has made no progress.
-pub(super) fn note_wait(world: &World, role: &str, since: Instant) {
+pub(super) fn record_wait(world: &World, role: &str, since: Instant) {
     let waited = since.elapsed();
     if world.load.is_routine && waited > WAIT_NOTED {
         world.observe(&Event::Waited { role: role.to_owned(), waited });

@@ -1,7 +1,7 @@
 //! Reads a topic from its start with one cursor, which moves from node to node.
 
 use super::cursor::{Cursor, Mode};
-use super::{Failure, Http, STALL_MAX, note_wait, rest_after};
+use super::{Failure, Http, STALL_MAX, back_off_after, record_wait};
 use crate::check::UNREADABLE;
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Step};
 use crate::workload::World;
@@ -31,11 +31,11 @@ impl Reader {
         let seen = Seen::new();
         let last_offsets = BTreeMap::new();
         let advanced = Instant::now();
-        let cursor = Cursor::new(&world.place(keys[0]).0, mode);
+        let cursor = Cursor::new(&world.topic_partition(keys[0]).0, mode);
         Self { world, http, keys, cursor, seen, last_offsets, advanced }
     }
 
-    pub(super) async fn live(mut self) {
+    pub(super) async fn run(mut self) {
         let world = self.world.clone();
         let process = world.new_process();
         let mut chance = world.chance(process);
@@ -50,9 +50,9 @@ impl Reader {
             let seen = std::mem::take(&mut self.seen);
             let error = failure.as_ref().filter(|_| seen.is_empty()).map(Failure::to_string);
             world.recorder.end(process, poll(seen), error);
-            note_wait(&world, ROLE, self.advanced);
+            record_wait(&world, ROLE, self.advanced);
             match failure {
-                Some(failure) => rest_after(&world, ROLE, &failure).await,
+                Some(failure) => back_off_after(&world, ROLE, &failure).await,
                 None => tokio::time::sleep(RETRY_BACKOFF).await,
             }
             if world.is_over()

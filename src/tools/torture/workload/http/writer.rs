@@ -1,7 +1,7 @@
 //! Posts records to several partitions, and retries at other nodes with the same `Idempotency-Key`.
 
 use super::client::abandon_some;
-use super::{Failure, Http, note_wait, rest_after};
+use super::{Failure, Http, back_off_after, record_wait};
 use crate::check::REACHED;
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
 use crate::workload::World;
@@ -31,11 +31,12 @@ struct Post {
 impl Post {
     async fn send(&self, world: &World, http: &Http) -> Result<Vec<LogOffset>, Failure> {
         let line = |&(key, value): &(Key, Value)| {
-            json!({ "partition": world.place(key).1, "value": value.to_string() }).to_string()
+            json!({ "partition": world.topic_partition(key).1, "value": value.to_string() })
+                .to_string()
         };
         let body = self.records.iter().map(line).collect::<Vec<_>>().join("\n");
         let (key, value) = self.records[0];
-        let path = format!("topics/{}/records?input=jsonl", world.place(key).0);
+        let path = format!("topics/{}/records?input=jsonl", world.topic_partition(key).0);
         let complete = |request: reqwest::RequestBuilder| match self.has_key {
             true => request.header("Idempotency-Key", format!("{key}-{value}")).body(body.clone()),
             false => request.body(body.clone()),
@@ -53,9 +54,9 @@ impl Post {
     ) -> Result<Vec<LogOffset>, Failure> {
         loop {
             let result = abandon_some(chance, self.send(world, http)).await;
-            note_wait(world, ROLE, self.begun);
+            record_wait(world, ROLE, self.begun);
             let Err(failure) = &result else { return result };
-            rest_after(world, ROLE, failure).await;
+            back_off_after(world, ROLE, failure).await;
             if !self.may_repeat() || world.is_over() {
                 return result;
             }
@@ -74,7 +75,7 @@ impl Post {
             Ok(again) => Failure::Refused(200, format!("{offsets:?} were repeated at {again:?}")),
             Err(failure) => failure,
         };
-        rest_after(world, ROLE, &failure).await;
+        back_off_after(world, ROLE, &failure).await;
     }
 
     fn action(&self, offsets: &[LogOffset]) -> Action {
@@ -84,7 +85,7 @@ impl Post {
     }
 }
 
-pub(super) async fn live(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
+pub(super) async fn run(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
     let process = world.new_process();
     let mut chance = world.chance(process);
     // An acknowledged request is kept for a while, so that a failover can precede its repetition.

@@ -3,7 +3,7 @@
 use super::QueueWorkload;
 use crate::check::share::events::{Ack, At, Event, Job, Session};
 use crate::history::Process;
-use crate::workload::http::{Failure, Http, note_wait, rest_after};
+use crate::workload::http::{Failure, Http, back_off_after, record_wait};
 use crate::workload::options::RETRY_BACKOFF;
 use purlin_base::env::rng::Seeded;
 use reqwest::Method;
@@ -42,16 +42,16 @@ impl QueueWorkload {
         while !world.is_over() {
             match worker.receive().await {
                 Ok(jobs) => {
-                    note_wait(&world, ROLE, since);
+                    record_wait(&world, ROLE, since);
                     if !jobs.is_empty() {
                         worker.work(&jobs).await;
                     }
                     since = Instant::now();
                 }
-                Err(failure) => rest_after(&world, ROLE, &failure).await,
+                Err(failure) => back_off_after(&world, ROLE, &failure).await,
             }
         }
-        note_wait(&world, ROLE, since);
+        record_wait(&world, ROLE, since);
     }
 }
 
@@ -104,7 +104,7 @@ impl Worker {
         let mut acks = Vec::new();
         for one in jobs {
             let by_chance = if self.chance.chance(6) { Ack::Release } else { Ack::Accept };
-            acks.push((one, super::fate(one.job, one.is_original).unwrap_or(by_chance)));
+            acks.push((one, super::fixed_failure(one.job, one.is_original).unwrap_or(by_chance)));
         }
         self.acknowledge(&acks).await;
         if self.chance.chance(10) {
@@ -136,13 +136,13 @@ impl Worker {
                 Err(Failure::Refused(409, text)) => {
                     break serde_json::from_str(&text).unwrap_or_default();
                 }
-                Err(failure) => rest_after(&run.world, ROLE, &failure).await,
+                Err(failure) => back_off_after(&run.world, ROLE, &failure).await,
             }
             if run.world.is_over() {
-                return note_wait(&run.world, ROLE, since);
+                return record_wait(&run.world, ROLE, since);
             }
         };
-        note_wait(&run.world, ROLE, since);
+        record_wait(&run.world, ROLE, since);
         let mut confirmed = Vec::new();
         let mut lost = Vec::new();
         let received = run.now();

@@ -244,7 +244,7 @@ impl QueueWorkload {
 
 /// The fixed failure of a job, if it has one, which lasts until the job is redriven. Dead letters
 /// are frequent, so that crashes coincide with them.
-fn fate((_, id, _): Job, is_original: bool) -> Option<Ack> {
+fn fixed_failure((_, id, _): Job, is_original: bool) -> Option<Ack> {
     match id % 50 {
         0 if is_original => Some(Ack::Release),
         1..=6 if is_original => Some(Ack::Reject),

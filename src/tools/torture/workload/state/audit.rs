@@ -73,8 +73,8 @@ impl Auditor {
         let (state, audit) = match done.code {
             Some(0) => ("audit passed", Audit::Passed),
             Some(2) => return Audit::Unsupported,
-            _ if done.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(done.said())),
-            _ => ("audit incomplete", Audit::Incomplete(done.said())),
+            _ if done.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(done.summary())),
+            _ => ("audit incomplete", Audit::Incomplete(done.summary())),
         };
         self.context.record_reached(state);
         audit

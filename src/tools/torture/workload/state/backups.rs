@@ -92,7 +92,7 @@ impl Backups {
         let began = self.context.now();
         let done = tools.on_cluster("backup", &words, limit).await;
         let taken = began..self.context.now();
-        let report = done.json().filter(|_| done.code == Some(0)).ok_or_else(|| done.said())?;
+        let report = done.json().filter(|_| done.code == Some(0)).ok_or_else(|| done.summary())?;
         if report["copied_bytes"].as_u64() < report["bytes"].as_u64() {
             self.context.record_reached("backup was incremental");
         }
@@ -120,7 +120,7 @@ impl Backups {
         let result = match (done.code, connect_to_target(address).await) {
             (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken, &pause).await,
             (Some(0), Err(error)) => Err(error.into()),
-            _ => Err(done.said().into()),
+            _ => Err(done.summary().into()),
         };
         match result {
             Ok(()) => self.context.record_reached("snapshot restored"),

@@ -38,19 +38,19 @@ pub(crate) struct Tools {
 
 /// A command that has ended.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct CommandOutput {
     /// The exit code, or `None` if the command was killed or did not start.
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Done {
+impl CommandOutput {
     pub(crate) fn json(&self) -> Option<serde_json::Value> {
         serde_json::from_str(&self.stdout).ok()
     }
 
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let words = self.stderr.split_whitespace().chain(self.stdout.split_whitespace());
         words.collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()
     }
@@ -74,7 +74,7 @@ impl Tools {
     /// cluster under test.
     fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<Running> {
         fs::create_dir_all(self.folder.join(WORK))?;
-        let mut command = network::wrapped(&network::tied(), &self.binary);
+        let mut command = network::wrapped(&network::die_with_parent(), &self.binary);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("PURLIN_") {
                 command.env_remove(name);
@@ -89,10 +89,17 @@ impl Tools {
         command.stderr(File::create(self.file(name, "err"))?).spawn().map(Running)
     }
 
-    async fn finish(&self, name: &str, running: io::Result<Running>, limit: Duration) -> Done {
+    async fn finish(
+        &self,
+        name: &str,
+        running: io::Result<Running>,
+        limit: Duration,
+    ) -> CommandOutput {
         let mut running = match running {
             Ok(running) => running,
-            Err(error) => return Done { stderr: error.to_string(), ..Done::default() },
+            Err(error) => {
+                return CommandOutput { stderr: error.to_string(), ..CommandOutput::default() };
+            }
         };
         let begun = Instant::now();
         let mut status = None;
@@ -101,7 +108,7 @@ impl Tools {
             status = running.0.try_wait().ok().flatten();
         }
         let read = |extension| fs::read_to_string(self.file(name, extension)).unwrap_or_default();
-        Done {
+        CommandOutput {
             code: status.and_then(|status| status.code()),
             stdout: read("out"),
             stderr: read("err"),
@@ -114,12 +121,12 @@ impl Tools {
         name: &str,
         words: &[&str],
         limit: Option<Duration>,
-    ) -> Done {
+    ) -> CommandOutput {
         self.finish(name, self.spawn(name, words, true), limit.unwrap_or(COMMAND_MAX)).await
     }
 
     /// Runs a command that names its cluster itself.
-    pub(super) async fn run(&self, name: &str, words: &[&str]) -> Done {
+    pub(super) async fn run(&self, name: &str, words: &[&str]) -> CommandOutput {
         self.finish(name, self.spawn(name, words, false), COMMAND_MAX).await
     }
 

@@ -1,7 +1,7 @@
 //! What every process of the workload `state` uses: the topics, the history and its clock.
 
 use super::State;
-use super::shared::{Known, PARTITIONS, ROUNDING_MS, Role, Topic};
+use super::shared::{KnownState, PARTITIONS, ROUNDING_MS, Role, Topic};
 use super::swarm::Feature;
 use crate::check::{Event, REACHED, STATE};
 use crate::workload::World;
@@ -78,7 +78,7 @@ impl Context {
         self.state.swarm.has(feature)
     }
 
-    pub(super) fn known(&self) -> MutexGuard<'_, Known> {
+    pub(super) fn known(&self) -> MutexGuard<'_, KnownState> {
         // No update is left half done while this lock is held.
         self.state.known.lock()
     }

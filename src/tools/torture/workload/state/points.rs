@@ -139,7 +139,7 @@ impl RestorePoints {
         words.extend(manifest.topics.iter().flat_map(|topic| ["--topic", &topic.name]));
         let done = tools.run("restore", &words).await;
         if done.code != Some(0) {
-            return Err(done.said().into());
+            return Err(done.summary().into());
         }
         let cluster = connect_to_target(address).await?;
         let observer = format!("restore point {id}");

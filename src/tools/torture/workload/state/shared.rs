@@ -59,11 +59,11 @@ pub(crate) struct State {
     pub(super) tools: Tools,
     /// The next id of a write, a transaction or an offset commit.
     pub(super) ids: AtomicU64,
-    pub(super) known: Mutex<Known>,
+    pub(super) known: Mutex<KnownState>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct KnownState {
     /// The current topic of each role. One is missing while it is being recreated.
     pub(super) topics: BTreeMap<Role, Topic>,
     /// Groups that commit outside transactions, and those that commit within.

@@ -63,7 +63,7 @@ impl Standby {
         if done.code == Some(0) {
             Ok(())
         } else {
-            Err(format!("mirror {verb}: {}", done.said()).into())
+            Err(format!("mirror {verb}: {}", done.summary()).into())
         }
     }
 

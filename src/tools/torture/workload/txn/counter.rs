@@ -21,7 +21,7 @@ impl Counter {
     pub(super) fn new(world: &World, slot: u32) -> Self {
         let reader = world.new_process();
         let writer = world.new_process();
-        Self { reader, writer, place: world.place(Key(slot)), admin: None, last: 0 }
+        Self { reader, writer, place: world.topic_partition(Key(slot)), admin: None, last: 0 }
     }
 
     fn register(&self, node: Option<i32>) -> Register {

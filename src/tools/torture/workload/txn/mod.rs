@@ -76,7 +76,7 @@ pub(super) async fn init(
 }
 
 /// Runs one slot until the run is over.
-pub(super) async fn live(world: Arc<World>, number: u32) {
+pub(super) async fn run(world: Arc<World>, number: u32) {
     let mut slot = Slot {
         counter: Counter::new(&world, number),
         world,
@@ -93,7 +93,7 @@ pub(super) async fn live(world: Arc<World>, number: u32) {
         if let Some(outcome) = in_doubt.take() {
             slot.resolve(outcome).await;
         }
-        in_doubt = client.live(&mut slot).await;
+        in_doubt = client.run(&mut slot).await;
     }
     if let Some(outcome) = in_doubt {
         outcome.record(&slot);

@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// Runs transactions. Returns the last one, unrecorded, if its commit is in doubt.
-    pub(super) async fn live(mut self, slot: &mut Slot) -> Option<Outcome> {
+    pub(super) async fn run(mut self, slot: &mut Slot) -> Option<Outcome> {
         let rate = u32::try_from(self.world.load.rate).unwrap_or(u32::MAX).max(1);
         let period = Duration::from_secs(1) * SLOTS * RECORDS_PER_TRANSACTION / rate;
         while !self.is_done && !self.world.is_over() {
@@ -274,7 +274,7 @@ impl Client {
             let Step::Poll(seen) = step else { continue };
             for (key, rows) in seen {
                 let Some((offset, _)) = rows.first() else { continue };
-                let (topic, partition) = self.world.place(*key);
+                let (topic, partition) = self.world.topic_partition(*key);
                 self.consumer.seek(&Arc::from(topic), partition, Offset(*offset));
             }
         }
