@@ -240,7 +240,7 @@ impl RunningNode {
         // The HTTP port's requests in progress need everything that is stopped below.
         let (flush_deadline, ()) =
             control.block_on(async { tokio::join!(leaving, parts.http.stop()) });
-        control.block_on(parts.metadata.resign());
+        control.block_on(parts.metadata.handover().resign());
         clients.begin();
         let timeout = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {

@@ -2,6 +2,8 @@
 //! test's own process, and [`wait`] polls. This crate holds no tests.
 
 pub mod broker;
+#[cfg(feature = "librdkafka")]
+pub mod brokers;
 pub mod cluster;
 pub mod commands;
 pub mod connect;
@@ -27,8 +29,6 @@ pub mod scale;
 pub mod script;
 pub mod share;
 pub mod shell;
-#[cfg(feature = "librdkafka")]
-pub mod site;
 pub mod survivor;
 pub mod threads;
 pub mod tools;

@@ -1,7 +1,7 @@
 //! A pipeline under test: a steady input, the programs that process it, faults, and an exact
 //! comparison of the committed output with the input.
 
-use super::site::{Brokers, TIMEOUT};
+use super::brokers::{Brokers, TIMEOUT};
 use crate::direct::Direct;
 use crate::load::librdkafka::producer_config;
 use crate::shell::Guard;

@@ -2,6 +2,7 @@
 //! tests are checked against it.
 
 use super::health::{Finding, Impact};
+use purlin_base::ordered::SortDyn as _;
 
 /// One kind of finding.
 #[derive(Debug, Clone, Copy)]
@@ -585,6 +586,19 @@ table! {
             partition counts as not writable. The message names the awaited replicas.",
         cure: "Check the disks and links of those replicas.",
     }
+}
+
+/// Items that one finding names.
+const FINDING_ITEMS_MAX: usize = 5;
+
+/// A finding that names the first few of `items`, between `what` they are and the `next` step.
+/// Returns `None` without items.
+pub fn listing(code: Code, what: &str, mut items: Vec<String>, next: &str) -> Option<Finding> {
+    items.sort_dyn();
+    let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);
+    items.truncate(FINDING_ITEMS_MAX);
+    items.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    (!items.is_empty()).then(|| code.finding(format!("{what}: {}; {next}", items.join(", "))))
 }
 
 #[cfg(test)]

@@ -171,10 +171,10 @@ fn explain(error: purlin_client_core::Error) -> Error {
 impl Session<'_> {
     pub(super) async fn read_access(&self) -> Result<Access, Error> {
         let read = async || {
-            let users = or_empty(self.admin.export_users().await)?;
-            let acls = or_empty(self.admin.acls(&AclFilter::default()).await)?;
-            let memberships = self.admin.memberships().await?.unwrap_or_default().memberships;
-            Ok((users, acls, memberships, or_empty(self.admin.quotas().await)?))
+            let users = or_empty(self.admin.users().export().await)?;
+            let acls = or_empty(self.admin.acls().list(&AclFilter::default()).await)?;
+            let memberships = self.admin.users().memberships().await?.unwrap_or_default().memberships;
+            Ok((users, acls, memberships, or_empty(self.admin.quotas().list().await)?))
         };
         let (users, acls, memberships, quotas) =
             self.retrying(Some(&[]), read).await.map_err(explain)?;
@@ -202,9 +202,9 @@ impl Session<'_> {
         }
         let read = async || {
             if !saved.acls.is_empty() {
-                self.admin.acls(&AclFilter::default()).await?;
+                self.admin.acls().list(&AclFilter::default()).await?;
             }
-            Ok((self.admin.export_users().await?, self.admin.quotas().await?))
+            Ok((self.admin.users().export().await?, self.admin.quotas().list().await?))
         };
         let (users, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
 
@@ -260,13 +260,13 @@ impl Session<'_> {
         if !has_acls && saved.memberships.is_empty() && setting != Some(true) {
             return Ok(());
         }
-        let read = async || self.admin.memberships().await;
+        let read = async || self.admin.users().memberships().await;
         let target = self.retrying(Some(&[]), read).await.map_err(explain)?;
         let was_enforced = target.is_some_and(|target| target.is_enforced);
         let is_enforced = setting.unwrap_or(was_enforced);
         if is_enforced {
             // A target without an authorizer has no ACLs.
-            let own = self.admin.acls(&Default::default()).await.unwrap_or_default();
+            let own = self.admin.acls().list(&Default::default()).await.unwrap_or_default();
             let gains = |group: &str| {
                 !was_enforced || saved.memberships.iter().any(|one| one.group == group)
             };
@@ -289,20 +289,20 @@ impl Session<'_> {
     }
 
     pub(super) async fn restore_memberships(&self, additions: &Additions<'_>) -> Result<(), Error> {
-        let add = async || self.admin.add_memberships(additions.memberships).await;
+        let add = async || self.admin.users().add_memberships(additions.memberships).await;
         self.retrying(Some(&[]), add).await.map_err(explain)
     }
 
     pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {
         let add = async || {
-            self.admin.import_users(&additions.credentials).await?;
-            self.admin.create_acls(additions.acls).await
+            self.admin.users().import(&additions.credentials).await?;
+            self.admin.acls().create(additions.acls).await
         };
         self.retrying(Some(&[]), add).await.map_err(explain)
     }
 
     pub(super) async fn restore_quotas(&self, additions: &Additions<'_>) -> Result<(), Error> {
-        let add = async || self.admin.alter_quotas(&additions.quotas).await;
+        let add = async || self.admin.quotas().alter(&additions.quotas).await;
         self.retrying(Some(&[]), add).await.map_err(explain)
     }
 }

@@ -10,7 +10,7 @@ use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::tier::Attachment;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::bulk::{BROKER_TIMEOUT_MS, check, omitted};
-use purlin_client_core::requests;
+use purlin_client_core::{requests, writer};
 use purlin_records::copying::Rewriter;
 
 /// What a run did for one partition.
@@ -124,7 +124,7 @@ impl Loader<'_> {
     ) -> Result<(), purlin_client_core::Error> {
         let id = self.target_id;
         let index = self.index;
-        let mut request = requests::produce("", id, index, batches, BROKER_TIMEOUT_MS);
+        let mut request = writer::single_partition_request("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
         if let Some(attachment) = attachment {
             request.unknown_tagged_fields.push(ATTACH_TAG, requests::json(attachment));
@@ -132,10 +132,8 @@ impl Loader<'_> {
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;
             let response = self.session.call(node, &request).await?;
-            let row =
-                response.responses.first().and_then(|topic| topic.partition_responses.first());
-            let row = row.ok_or_else(|| omitted(self.what()))?;
-            check(row.error_code, row.error_message.as_deref(), || self.what())
+            let result = writer::results(&response).next().ok_or_else(|| omitted(self.what()))?;
+check(result.code(), result.batch_message(), || self.what())
         };
         self.session.retrying(Some(&[&self.topic.name]), produce).await
     }

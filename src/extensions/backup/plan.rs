@@ -139,7 +139,7 @@ impl<'a> Job<'a> {
         session.meter.begin("checking the target", 0);
         let describe = async || session.admin.describe_cluster().await;
         let target = session.retrying(Some(&[]), describe).await?;
-        let version = session.retrying(Some(&[]), async || session.admin.metadata_version().await);
+        let version = session.retrying(Some(&[]), async || session.admin.features().metadata_version().await);
         let version = version.await?;
         if version.needs_migration() {
             return Err(Error::refused(

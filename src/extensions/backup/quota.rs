@@ -9,9 +9,9 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
 use purlin_base::types::NodeId;
 use purlin_client_core::Error;
-use purlin_client_core::bulk::{Bulk, check};
-use purlin_client_core::cluster::Purpose;
-use purlin_client_core::requests::FETCH_BY_NAME;
+use purlin_client_core::cluster::{Cluster, Purpose};
+use purlin_client_core::error::check;
+use purlin_client_core::reader::{self, TopicNaming};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Quota {
     /// the quota has withheld the records; ask again then.
     pub async fn fetch(
         &self,
-        bulk: &Bulk,
+        cluster: &Cluster,
         node: NodeId,
         mut request: FetchRequest,
         what: impl Fn() -> String,
@@ -57,7 +57,7 @@ impl Quota {
         // Kafka never sends a response that alone exceeds the quota of its whole window.
         let halvings = turn.as_ref().map_or(0, |turn| turn.refusals.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
-        let (row, delay) = match send(bulk, node, &request, &what).await {
+        let (row, delay) = match send(cluster, node, &request, &what).await {
             // The request may have timed out behind the first throttled one.
             Err(error)
                 if error.is_retriable() && turn.is_none() && self.0.lock().contains_key(&node) =>
@@ -89,20 +89,18 @@ impl Quota {
 }
 
 async fn send(
-    bulk: &Bulk,
+    cluster: &Cluster,
     node: NodeId,
     request: &FetchRequest,
     what: impl Fn() -> String,
 ) -> Result<(Option<PartitionData>, Duration), Error> {
-    let lacks_id = request.topics.iter().any(|topic| topic.topic_id.is_zero());
-    let timeout = Duration::from_millis(bulk.cluster.options().request_timeout_ms);
-    let connection = bulk.cluster.connection(node, Purpose::Fetch).await?;
-    let call =
-        connection.call_within(request, timeout, if lacks_id { FETCH_BY_NAME } else { i16::MAX });
-    let response = bulk.cluster.unless_gone(&connection, Vec::new, call).await?;
-    check(response.error_code, None, what)?;
-    let delay = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
-    Ok((response.responses.into_iter().flat_map(|topic| topic.partitions).next(), delay))
+    let naming = TopicNaming::for_topics(request.topics.iter().map(|topic| topic.topic_id));
+    let timeout = Duration::from_millis(cluster.options().request_timeout_ms);
+    let connection = cluster.connection(node, Purpose::Fetch).await?;
+    let response = reader::send(cluster, &connection, request, naming, timeout, Vec::new).await?;
+    check(response.error_code(), None, what)?;
+    let delay = response.throttle();
+    Ok((response.into_only_partition(), delay))
 }
 
 /// Whether a quota has withheld the records of `row`. Kafka leaves a throttled partition out of its

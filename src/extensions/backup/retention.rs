@@ -79,7 +79,7 @@ impl Job<'_> {
 
     /// Whether the target can store pauses of retention.
     async fn keeps_pauses(&self) -> Result<bool, Error> {
-        let version = async || self.session.admin.metadata_version().await;
+        let version = async || self.session.admin.features().metadata_version().await;
         Ok(self.session.retrying(Some(&[]), version).await?.supports(Feature::RestoredRetention))
     }
 

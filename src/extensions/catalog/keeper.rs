@@ -8,11 +8,15 @@ use super::writer::Writer;
 use crate::limits::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
+use purlin_broker::handles::Handles;
+use purlin_registry::Registry;
+use purlin_tiering::Tiering;
 use purlin_tiering::limits::LOOK_MS;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The pause after an update is at least this multiple of its working time.
@@ -61,8 +65,30 @@ async fn request_point(service: &Arc<CatalogService>) -> bool {
     false
 }
 
+/// Starts this node's part in the catalog and the restore points, on the current runtime.
+///
+/// The handle serves calls at once. Updates begin when `ready` turns true, and end with the node's
+/// shutdown.
+pub fn start(
+    handles: &Arc<Handles>,
+    tiering: &Arc<Tiering>,
+    registry: &Arc<Registry>,
+    mut ready: watch::Receiver<bool>,
+) -> (Arc<CatalogService>, tokio::task::JoinHandle<Option<()>>) {
+    let service =
+        CatalogService::new(Arc::clone(handles), Arc::clone(tiering), Arc::clone(registry));
+    let running = maintain(Arc::clone(&service), handles.stop.clone());
+    let task = spawn::spawn("catalog", async move {
+        let is_ready = ready.wait_for(|is_ready| *is_ready).await.is_ok();
+        if is_ready {
+            running.await;
+        }
+    });
+    (service, task)
+}
+
 /// Runs until the shutdown, on the data runtime.
-pub async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
+async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
     tokio::select! {
         () = keep(Arc::clone(&service), stop) => {}
         () = reach::watch(&service) => {}

@@ -11,6 +11,7 @@ mod consistent_cut;
 mod describe;
 mod ends;
 mod failure;
+mod health;
 mod keeper;
 mod laggards;
 pub mod limits;
@@ -24,6 +25,5 @@ mod sweep;
 mod ties;
 mod writer;
 
-pub use keeper::{flush, maintain};
-pub use peers::serve_peer;
+pub use keeper::{flush, start};
 pub use service::{Backlog, CatalogService, Shared};

@@ -71,7 +71,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T, String> {
     let request = Request::new(call);
     let response = match node == service.node {
-        true => request.serve_by(async |request| serve_peer(service, &request).await.ok()).await,
+        true => request.serve_by(async |request| service.serve_peer(&request).await.ok()).await,
         false => service.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
@@ -97,12 +97,12 @@ pub(crate) async fn saved_ends(
     call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await
 }
 
-pub async fn serve_peer(
-    service: &Arc<CatalogService>,
-    request: &Payload,
-) -> Result<Payload, Declined> {
-    let call: Call = request.decode()?;
-    service.peers.serve(call.limit(), respond(Arc::clone(service), call)).await
+impl CatalogService {
+    /// Serves another node's call.
+    pub async fn serve_peer(self: &Arc<Self>, request: &Payload) -> Result<Payload, Declined> {
+        let call: Call = request.decode()?;
+        self.peers.serve(call.limit(), respond(Arc::clone(self), call)).await
+    }
 }
 
 async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {

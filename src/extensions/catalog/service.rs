@@ -10,30 +10,28 @@ use purlin_registry::Registry;
 use purlin_tiering::Tiering;
 use purlin_tiering::limits::LOOK_MS;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// A node's part in the catalog and the restore points. [`crate::maintain`] runs it.
+/// A node's part in the catalog and the restore points. [`start`](crate::start) creates and runs it.
 #[derive(Debug)]
 pub struct CatalogService {
     handles: Arc<Handles>,
     pub(super) tiering: Arc<Tiering>,
-    /// The registry is set later, because it starts after this service is made.
-    pub(super) registry: OnceLock<Arc<Registry>>,
+    pub(super) registry: Arc<Registry>,
     pub shared: Shared,
 }
 
 impl CatalogService {
-    pub fn new(handles: Arc<Handles>, tiering: Arc<Tiering>) -> Arc<Self> {
-        Arc::new(Self { handles, tiering, registry: OnceLock::new(), shared: Shared::default() })
-    }
-
-    /// Names the registry whose schemas the catalog includes.
-    pub fn use_registry(&self, registry: &Arc<Registry>) {
-        self.registry.get_or_init(|| Arc::clone(registry));
+    pub(crate) fn new(
+        handles: Arc<Handles>,
+        tiering: Arc<Tiering>,
+        registry: Arc<Registry>,
+    ) -> Arc<Self> {
+        Arc::new(Self { handles, tiering, registry, shared: Shared::default() })
     }
 }
 

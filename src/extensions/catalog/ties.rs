@@ -31,7 +31,7 @@ fn partition(service: &CatalogService, shard: Led) -> Result<Arc<Partition>, &'s
 
 /// The high watermark of a shard that this node leads. May wait for the disk.
 pub(super) fn end(service: &CatalogService, shard: Led) -> Result<Offset, String> {
-    let cut = partition(service, shard)?.cut(shard.epoch, false);
+    let cut = partition(service, shard)?.uploads(shard.epoch).snapshot_offsets(false);
     cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
 }
 

@@ -125,7 +125,7 @@ impl Writer {
     ) -> Result<(), String> {
         let schemas = async {
             let begun = Instant::now();
-            let entries = service.registry.get()?.entries().await.ok()?;
+            let entries = service.registry.entries().await.ok()?;
             Some((entries, begun.elapsed()))
         };
         let now = service.clock.now();

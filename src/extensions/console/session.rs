@@ -40,7 +40,7 @@ impl Session {
 
     /// The same topics, with the replica reassignments that were in progress at that time.
     pub(super) async fn topics_and_moves(&self) -> Result<Arc<(Snapshot, Moves)>, Error> {
-        let load = Box::pin(self.admin.topics_and_moves());
+        let load = Box::pin(self.admin.replicas().topics_and_moves());
         Ok(self.topics_and_moves.get(METADATA_AGE_MS, load).await?)
     }
 
@@ -51,7 +51,7 @@ impl Session {
     }
 
     pub(super) async fn facts(&self) -> Result<Arc<Facts>, Error> {
-        Ok(self.facts.get(METADATA_AGE_MS, self.admin.health_facts()).await?)
+        Ok(self.facts.get(METADATA_AGE_MS, self.admin.health().facts()).await?)
     }
 
     pub(super) async fn disks(&self) -> Arc<Disks> {

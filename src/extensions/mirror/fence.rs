@@ -221,7 +221,7 @@ async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<See
 }
 
 async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Seen> {
-    if !source.admin.is_purlin().await? {
+    if !source.admin.features().is_purlin().await? {
         let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
         return Ok(Seen::Unfenceable(cause.to_owned()));
     }

@@ -20,7 +20,7 @@ impl Tiering {
         attachment: &Attachment,
     ) -> Result<(), Error> {
         let image = self.metadata.image();
-        let offsets = partition.led_offsets(LeaderEpoch::NONE)?;
+        let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets()?;
         let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
         let bounds = topic.bounds(partition.topic_partition().partition);
         if image.tier_config(topic, self.host.node, &self.host.statics()).is_none() {

@@ -577,7 +577,7 @@ async fn evict(
         if !lost.is_empty() && !Mutant::EvictedUnchecked.is_active() {
             return Ok(lost);
         }
-        let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));
+        let newest = spawn::in_place(|| target.partition.tiered().max_timestamp_below(upto));
         let newest =
             newest.map_or(pointer.max_timestamp, |timestamp| timestamp.min(pointer.max_timestamp));
         let bound = Bound::LocalStart(upto, newest);

@@ -11,7 +11,7 @@ use crate::limits::LOOK_MS;
 use futures::future::try_join_all;
 use purlin_base::types::Offset;
 use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};
-use purlin_replication::partition::{Hold, Partition};
+use purlin_replication::partition::{CompactionPause, Partition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,8 +85,9 @@ impl Points {
         let mut holds = BTreeMap::new();
         let mut one = |led: Led| {
             let (partition, mode) = find(tiering, led)?;
-            let (cut, hold) =
-                partition.cut(led.epoch, point.is_some() && mode == SaveMode::Snapshot)?;
+            let (cut, hold) = partition
+                .uploads(led.epoch)
+                .snapshot_offsets(point.is_some() && mode == SaveMode::Snapshot)?;
             holds.extend(hold.map(|hold| (led, hold)));
             let known = self.checked(led, interval_ms);
             let is_empty = cut.start == cut.end;
@@ -175,7 +176,7 @@ impl PointSaver {
 
     async fn save_topic(
         self: Arc<Self>,
-        orders: Vec<(Order, Option<Hold>)>,
+        orders: Vec<(Order, Option<CompactionPause>)>,
         begun: UploadStarted,
     ) -> Outcome {
         let tiering = &*self.tiering;
@@ -211,7 +212,7 @@ impl PointSaver {
 async fn copy(
     tiering: &Tiering,
     order: Order,
-    hold: Option<Hold>,
+    hold: Option<CompactionPause>,
     settled: Instant,
     sweep_ms: u64,
 ) -> Result<(Copied, Option<Offset>), Error> {
@@ -231,7 +232,7 @@ async fn copy(
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
             // The previous snapshot is set first, because a corrupt range may fail the copy.
-            partition.point.set_snapshot(
+            partition.restore_point.set_snapshot(
                 led.epoch,
                 target.home.cluster,
                 previous.filter(|_| !follows_loss),
@@ -248,7 +249,7 @@ async fn copy(
             )
             .await?;
             let snapshot = taken.map(|taken| taken.snapshot);
-            partition.point.set_snapshot(led.epoch, target.home.cluster, snapshot);
+            partition.restore_point.set_snapshot(led.epoch, target.home.cluster, snapshot);
             cut.start =
                 snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.start));
             let saved = Saved { cut, snapshot, follows_loss };
@@ -260,8 +261,9 @@ async fn copy(
             Ok((Copied { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
         }
         SaveMode::Tier => {
-            let is_open =
-                || partition.led_offsets(led.epoch).map(|offsets| offsets.last_stable < cut.end);
+            let is_open = || {
+                partition.in_epoch(led.epoch).offsets().map(|offsets| offsets.last_stable < cut.end)
+            };
             while is_open()? && Instant::now() < settled {
                 sleep(Duration::from_millis(LOOK_MS / 10)).await;
             }
@@ -293,7 +295,7 @@ async fn uploaded(tiering: &Tiering, led: Led, end: Offset) -> Result<Offset, Er
         let (partition, SaveMode::Tier) = find(tiering, led)? else {
             return Err(Error::Superseded);
         };
-        let start = partition.led_offsets(led.epoch)?.log_start;
+        let start = partition.in_epoch(led.epoch).offsets()?.log_start;
         if is_done {
             return Ok(start);
         }

@@ -6,7 +6,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::types::point::{Saved, Snapshot};
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use purlin_metadata::Image;
-use purlin_replication::partition::Hold;
+use purlin_replication::partition::CompactionPause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct CurrentPoint {
     pub(crate) id: u64,
     pub(crate) requested_at: Instant,
     /// The holds that keep the cleaner from the polled offsets. `None` once the uploads have begun.
-    pub(crate) holds: Option<BTreeMap<Led, Hold>>,
+    pub(crate) holds: Option<BTreeMap<Led, CompactionPause>>,
 }
 
 /// A partition's latest snapshot, and the result of its last check.

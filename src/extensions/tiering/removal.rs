@@ -51,7 +51,7 @@ impl Tiering {
         };
         let end =
             upto.or_else(|| partition.handover().close_for_deletion(epoch, closed_ms).ok())?;
-        let offsets = partition.led_offsets(epoch).ok()?;
+        let offsets = partition.in_epoch(epoch).offsets().ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
         let is_gone = end <= offsets.log_start;
         // A partition that only loses records can write its head later.

@@ -35,7 +35,7 @@ pub(super) async fn take(
     checks: bool,
 ) -> Result<Option<NewSnapshot>, Error> {
     let Target { tiering, partition, epoch, .. } = *target;
-    let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_rest(offsets.start))?;
+    let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_tail(offsets.start))?;
     if start >= offsets.end {
         return Ok(None);
     }
@@ -72,7 +72,8 @@ pub(super) fn has_lost(
     Snapshot { pointer, .. }: &Snapshot,
     offsets: Range<Offset>,
 ) -> Result<bool, Error> {
-    let (epoch, end) = target.partition.epoch_end_offset(target.epoch, pointer.last_epoch)?;
+    let (epoch, end) =
+        target.partition.lookups().epoch_end_offset(target.epoch, pointer.last_epoch)?;
     Ok(offsets.start < pointer.end
         && (epoch != pointer.last_epoch || end.min(offsets.end) < pointer.end))
 }
@@ -100,7 +101,7 @@ fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool
     let pointer = &previous.pointer;
     let age_ms = target.tiering.host.clock.now().since(previous.begun).0;
     // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
-    let later = spawn::in_place(|| target.partition.uploads(target.epoch).local_rest(pointer.end));
+    let later = spawn::in_place(|| target.partition.uploads(target.epoch).local_tail(pointer.end));
     let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |rest| rest.1));
     pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
         || pointer.bytes > 2 * log_bytes + SNAPSHOT_SLACK_BYTES
@@ -142,7 +143,7 @@ async fn add(
     while change.manifest.end() < end {
         let from = change.manifest.end();
         let (_, bytes) =
-            spawn::in_place(|| target.partition.uploads(target.epoch).local_rest(from))?;
+            spawn::in_place(|| target.partition.uploads(target.epoch).local_tail(from))?;
         change
             .upload(Upload { offsets: from..end, bytes, rest_bytes: 0, block_bytes: BLOCK_BYTES })
             .await?;

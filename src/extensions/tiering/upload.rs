@@ -193,11 +193,11 @@ impl Change<'_> {
             return Ok(());
         };
         while self.manifest.end() < end {
-            if partition.led_offsets(*epoch)?.high_watermark < end {
+            if partition.in_epoch(*epoch).offsets()?.high_watermark < end {
                 return Err(Error::Superseded);
             }
             let start = self.manifest.end();
-            let (_, bytes) = spawn::in_place(|| partition.uploads(*epoch).local_rest(start))?;
+            let (_, bytes) = spawn::in_place(|| partition.uploads(*epoch).local_tail(start))?;
             let round = self.upload(Upload::whole(start..end, bytes, local)).await;
             if self.manifest.end() == start {
                 return round;

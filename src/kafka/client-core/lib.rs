@@ -33,6 +33,7 @@ pub mod redrive;
 pub mod requests;
 pub mod security;
 pub mod share;
+pub mod writer;
 
 pub use address::Address;
 pub use admin::Admin;

@@ -132,7 +132,7 @@ pub(crate) fn adopt(table: &Table, image: &Image) {
     for partition in table.all() {
         partition.history().set_bounds(bounds(image, &partition));
         partition.history().adopt_log_start();
-        report(&partition, partition.remove_deleted());
+        report(&partition, partition.reclaim().remove_deleted());
     }
 }
 

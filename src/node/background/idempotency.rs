@@ -74,7 +74,7 @@ fn sweep(node: &Handles, logs: &Shared, keys: &State) {
     let mut usage = Usage::default();
     let mut counts = Vec::with_capacity(partitions.len());
     for partition in &partitions {
-        let (count, was_full) = partition.holdings().expire_keys(lifetime_ms);
+        let (count, was_full) = partition.reclaim().expire_keys(lifetime_ms);
         usage.full_partitions.extend(was_full.then(|| partition.topic_partition().to_string()));
         counts.push(count);
     }

@@ -200,9 +200,9 @@ mod tests {
             let mut batch = BatchBuilder::new(Compression::None);
             batch.append(TimestampMs(1), None, Some(&[0; 1000]), &[]);
             log.append_as_leader(batch.build(), LeaderEpoch(0), Origin::Client).expect("append");
-            let job = log.start_flush().expect("there is something to flush");
+            let job = log.flushing().start_flush().expect("there is something to flush");
             let result = job.run();
-            log.finish_flush(job, result).expect("flush");
+            log.flushing().finish_flush(job, result).expect("flush");
         };
         let mut one = open("one-0");
         let mut two = open("two-0");

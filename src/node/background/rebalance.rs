@@ -12,7 +12,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use purlin_metadata::state::configs::StaticConfigs;
 use purlin_metadata::state::handover::Transfer;
-use purlin_metadata::state::handover::preparation::{Question, Readiness};
+use purlin_metadata::state::handover::preparation::{HandoverRequest, Readiness};
 use purlin_metadata::{Image, LocalNode};
 use purlin_replication::partition::Partition;
 use std::sync::{Arc, Weak};
@@ -36,7 +36,7 @@ impl LocalNode for Local {
         Some(self.0.upgrade()?.table.get(partition)?.offsets().ok()?.high_watermark)
     }
 
-    fn hand_over(&self, question: Question, transfer: &Transfer) -> Option<Readiness> {
+    fn hand_over(&self, question: HandoverRequest, transfer: &Transfer) -> Option<Readiness> {
         readiness(&self.0.upgrade()?.table, question, transfer)
     }
 
@@ -57,7 +57,7 @@ pub(crate) async fn run(
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,
 ) {
-    metadata.enable_rebalancing(Arc::new(Local(Arc::downgrade(reconciler))));
+    metadata.rebalance().enable(Arc::new(Local(Arc::downgrade(reconciler))));
     let work = async {
         tokio::join!(remove_moved(reconciler, metadata), disk::report(reconciler, metadata))
     };

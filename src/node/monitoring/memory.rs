@@ -118,7 +118,7 @@ impl MemoryMonitor {
         let budget = self.reconciler.config.memory_budget();
         let partitions = self.reconciler.table.all();
         if producer_bytes(&self.handles.table) > budget.share(Pool::PRODUCERS) {
-            partitions.iter().for_each(|partition| partition.holdings().pack_producers());
+            partitions.iter().for_each(|partition| partition.reclaim().pack_producers());
         }
         let (counts, bytes): (Vec<_>, Vec<_>) = partitions
             .iter()
@@ -146,7 +146,7 @@ impl MemoryMonitor {
         self.reconciler.shared.limit_producers(limit);
         let mut at_producer_limit = Vec::new();
         for (partition, count) in partitions.iter().zip(counts).filter(|entry| entry.1 >= limit) {
-            partition.holdings().forget_producers(PRODUCER_IDLE_MS);
+            partition.reclaim().forget_producers(PRODUCER_IDLE_MS);
             at_producer_limit.push(format!("{} ({count})", partition.topic_partition()));
         }
         *self.at_producer_limit.lock() = at_producer_limit;

@@ -410,7 +410,7 @@ fn replication(
 fn follower_lag(out: &mut Page, reconciler: &Reconciler) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
     for partition in reconciler.table.all() {
-        for (follower, lag) in partition.follower_lags() {
+        for (follower, lag) in partition.followers().lags() {
             *lags.entry(follower).or_default() += lag;
         }
     }

@@ -9,7 +9,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
 use purlin_broker::kafka::ClientSockets;
 use purlin_metadata::state::handover::Transfer;
-use purlin_metadata::state::handover::preparation::{Question, Readiness};
+use purlin_metadata::state::handover::preparation::{HandoverRequest, Readiness};
 use purlin_metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
 use purlin_replication::partition::{Partition, Table};
 use purlin_replication::replica::seal::Drain;
@@ -38,13 +38,17 @@ pub(crate) enum Upload {
 }
 
 /// A leader's response for one transfer, if it has that replica.
-pub fn readiness(table: &Table, question: Question, transfer: &Transfer) -> Option<Readiness> {
+pub fn readiness(
+    table: &Table,
+    question: HandoverRequest,
+    transfer: &Transfer,
+) -> Option<Readiness> {
     let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
     let replica = table.by_id(topic_id, partition)?;
     let drain = match question {
-        Question::Approach => replica.handover().approach(leader_epoch, successor),
-        Question::Drain => replica.handover().hand_over(leader_epoch, successor),
-        Question::Collect(registration) => {
+        HandoverRequest::Approach => replica.handover().approach(leader_epoch, successor),
+        HandoverRequest::Drain => replica.handover().hand_over(leader_epoch, successor),
+        HandoverRequest::Collect(registration) => {
             replica.handover().collect(leader_epoch, (successor, registration))
         }
     };
@@ -119,7 +123,7 @@ pub(crate) async fn leave(
             StopStep::Wait => {}
             StopStep::PassOn(transfers) => {
                 warn_of_losses(&facts, began);
-                broker.metadata.pass_on(transfers).await;
+                broker.metadata.handover().pass_on(transfers).await;
             }
             StopStep::Save => release(upload),
             StopStep::RequestStop => {
@@ -132,7 +136,7 @@ pub(crate) async fn leave(
                         "the controller did not take over what this node leads in {LEAVE_MS_MAX} ms"
                     );
                 }
-                return broker.metadata.collect_last_records(collection).await;
+                return broker.metadata.handover().collect_last_records(collection).await;
             }
         }
         if !is_slow && began.elapsed() >= SLOW {

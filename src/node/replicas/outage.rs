@@ -213,7 +213,10 @@ async fn release_waiting(quorum: &QuorumMonitor) {
             let table = Arc::clone(&quorum.reconciler.table);
             let began = Instant::now();
             let release = move || {
-                table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
+                table
+                    .active()
+                    .iter()
+                    .for_each(|one| one.health().release_stalled(LEASELESS_WAIT_MS_MAX));
             };
             spawn::blocking("lease", release).await;
             // This pause bounds the cost with many partitions.

@@ -221,7 +221,7 @@ impl Services {
         partition: &Arc<Partition>,
         upto: Offset,
     ) -> Result<(Offset, Vec<AdvanceBounds>), Error> {
-        let (upto, epoch) = partition.deletion(upto)?;
+        let (upto, epoch) = partition.history().check_deletion(upto)?;
         let index = partition.topic_partition().partition;
         let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
         let advances = advance.with_commit(|start| partition.commits().commit_deleted_by(start));

@@ -95,7 +95,7 @@ impl Upkeep {
         keys_bytes_max: usize,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
-        if partition.compaction_due()?.is_none() {
+        if partition.compaction().due()?.is_none() {
             return Ok(None);
         }
         partition.compaction().compact_below(

@@ -82,7 +82,7 @@ pub(super) async fn carry_out(
         let undecided = |error| {
             Failure::of_change(error, "purlin topic describe, for the replicas of each partition")
         };
-        for outcome in admin.reassign_planned(&moves).await.map_err(undecided)? {
+        for outcome in admin.replicas().reassign_planned(&moves).await.map_err(undecided)? {
             match outcome {
                 // The topic was deleted after the plan was made.
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}

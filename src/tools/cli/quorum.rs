@@ -169,7 +169,7 @@ impl Responses {
         let mut requested = brokers.clone();
         requested.retain(|broker| !is_superseded(broker, &brokers));
         let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
-        let (described, reports) = tokio::join!(describing, admin.reports(&requested));
+        let (described, reports) = tokio::join!(describing, admin.nodes().reports(&requested));
         let described = match described {
             Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error.into());
@@ -294,7 +294,7 @@ struct Changed {
 
 async fn set_voters(args: SetVotersArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let version = admin.metadata_version().await?;
+    let version = admin.features().metadata_version().await?;
     version
         .require(Feature::StoredVoters, "setting the number of voters")
         .map_err(Failure::plain)?;
@@ -362,9 +362,9 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
         return Err(Failure::Usage("--from and --to name the same node".to_owned()));
     }
     let admin = args.cluster.admin_to_change().await?;
-    let version = admin.metadata_version().await?;
+    let version = admin.features().metadata_version().await?;
     version.require(Feature::StoredVoters, "moving a vote").map_err(Failure::plain)?;
-    let outcome = admin.move_vote(VoteMove { from, to }, args.dry_run).await;
+    let outcome = admin.operations().move_vote(VoteMove { from, to }, args.dry_run).await;
     let outcome = outcome.map_err(|error| Failure::of_change(error, SHOW))?;
     let changed = !args.dry_run && matches!(outcome, Some(MoveOutcome::Moved(_)));
     let (what, voters) = match outcome {
@@ -394,10 +394,10 @@ struct HandedOver {
 
 async fn move_controller(args: MoveControllerArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let version = admin.metadata_version().await?;
+    let version = admin.features().metadata_version().await?;
     version.require(Feature::LeaderTransfer, "moving the controller").map_err(Failure::plain)?;
     let order = ControllerMove { to: args.to.map(NodeId) };
-    let outcome = admin.move_controller(order, args.dry_run).await;
+    let outcome = admin.operations().move_controller(order, args.dry_run).await;
     let (from, to) = match outcome.map_err(|error| Failure::of_change(error, SHOW))? {
         Some(ControllerOutcome::Moved { from, to }) => (from, to),
         Some(ControllerOutcome::Unchanged(node)) => (node, node),

@@ -161,7 +161,7 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
     args.quotas.iter().try_for_each(|(kind, _)| entity.check(*kind)).map_err(Failure::Usage)?;
     let values = args.quotas.iter().map(|(kind, rate)| (*kind, Some(rate.get()))).collect();
     let admin = args.cluster.admin().await?;
-    let altered = admin.alter_quotas(&[(entity.clone(), values)]).await;
+    let altered = admin.quotas().alter(&[(entity.clone(), values)]).await;
     altered.map_err(|error| Failure::of_change(error, LOOK))?;
     let quota = |&(kind, rate)| Quota { entity: entity.clone(), kind, rate };
     print(&args.cluster.output, Some("set:"), &args.quotas.iter().map(quota).collect::<Vec<_>>())
@@ -170,7 +170,7 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
     let admin = args.cluster.admin_to_change().await?;
-    let mut quotas = admin.quotas().await?;
+    let mut quotas = admin.quotas().list().await?;
     quotas.retain(|quota| {
         quota.entity == entity && (args.keys.is_empty() || args.keys.contains(&quota.kind))
     });
@@ -179,7 +179,7 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
     admin
-        .alter_quotas(&[(entity, values)])
+        .quotas().alter(&[(entity, values)])
         .await
         .map_err(|error| Failure::of_change(error, LOOK))?;
     print(&args.cluster.output, Some("removed:"), &quotas)
@@ -187,7 +187,7 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let wanted = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
-    let mut quotas = args.cluster.admin().await?.quotas().await?;
+    let mut quotas = args.cluster.admin().await?.quotas().list().await?;
     quotas.retain(|quota| {
         let mut parts = wanted.iter().flat_map(Entity::parts);
         parts.all(|part| quota.entity.parts().any(|own| own == part))

@@ -613,7 +613,7 @@ impl TortureArgs {
                     nodes: usize::from(self.nodes),
                     settings: self.set.clone(),
                     mutant: self.mutant.clone(),
-                    is_apart: self.inside.is_some(),
+                    uses_namespaces: self.inside.is_some(),
                     file_system: self.file_system,
                 };
                 purlin_node::check_settings(&own.settings)?;

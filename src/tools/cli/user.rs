@@ -131,7 +131,7 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
 
 /// The user's mechanisms, and the names of all users.
 async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
-    let all = admin.users().await?;
+    let all = admin.users().list().await?;
     let mechanisms = all
         .iter()
         .filter(|credential| credential.user == name)
@@ -170,7 +170,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         let settings = client_file::for_user(&cluster, name, password.expose())?;
         client_file::create(path, &client_file::render(settings)?)?;
     }
-    if let Err(error) = admin.set_password(name, password.expose(), args.iterations).await {
+    if let Err(error) = admin.users().set_password(name, password.expose(), args.iterations).await {
         if let Some(path) = file.filter(|_| !error.is_outcome_unknown()) {
             let _ = std::fs::remove_file(path);
         }
@@ -200,8 +200,8 @@ struct Row<'a> {
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
-    let all = admin.users().await?;
-    let stored = admin.memberships().await?.unwrap_or_default();
+    let all = admin.users().list().await?;
+    let stored = admin.users().memberships().await?.unwrap_or_default();
     let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
         Some(Row {
             user: &own.first()?.user,
@@ -231,10 +231,10 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let filter =
         AclFilter { principal: Some(Principal::user(name).to_string()), ..Default::default() };
     // A cluster without an authoriser fails this request, which counts as no ACLs.
-    let acls = admin.acls(&filter).await.map_or(0, |acls| acls.len());
-    let groups = admin.memberships().await?.unwrap_or_default().groups_of(name).count();
+    let acls = admin.acls().list(&filter).await.map_or(0, |acls| acls.len());
+    let groups = admin.users().memberships().await?.unwrap_or_default().groups_of(name).count();
     args.confirm.ask_despite(risks::DELETE_USER, &format!("Delete user {name}?"))?;
-    admin.delete_user(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    admin.users().delete(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
     if acls > 0 {
         warn(
             "the user's ACLs remain, and apply to a new user, token or certificate of that name; \

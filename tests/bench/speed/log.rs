@@ -72,11 +72,11 @@ struct Target {
 
 impl FlushTarget for Target {
     fn start_flush(&self) -> Option<FlushJob> {
-        self.log.lock().expect("no panic").start_flush()
+        self.log.lock().expect("no panic").flushing().start_flush()
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
-        self.log.lock().expect("no panic").finish_flush(job, result).expect("synced");
+        self.log.lock().expect("no panic").flushing().finish_flush(job, result).expect("synced");
         self.flushed.notify_all();
     }
 }

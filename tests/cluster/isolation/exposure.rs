@@ -1,6 +1,6 @@
 //! What other users of the machine, and deleted users, can still get at.
 
-use super::site::TenantNode;
+use super::tenant_node::TenantNode;
 use crate::common::msg;
 use crate::common::wait::eventually;
 use crate::common::wire::{batch, fetch_request};

@@ -4,7 +4,7 @@ mod exposure;
 mod memory;
 mod random;
 mod responses;
-mod site;
 mod storage;
+mod tenant_node;
 mod tenants;
 mod unread_responses;

@@ -1,6 +1,6 @@
 //! A tenant sends random requests of every API and route. Nothing that belongs to others changes.
 
-use super::site::{GROUP, TOPIC, TenantNode, set};
+use super::tenant_node::{GROUP, TOPIC, TenantNode, set};
 use crate::common::data::Chance;
 use crate::common::fuzz::{Visitor, visit};
 use crate::common::neighbours::registry;

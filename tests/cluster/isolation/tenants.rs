@@ -1,6 +1,6 @@
 //! What a tenant can do with all rights on her own prefix.
 
-use super::site::{GROUP, TOPIC, TenantNode, set};
+use super::tenant_node::{GROUP, TOPIC, TenantNode, set};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::msg;
 use crate::common::neighbours::{connect, registry};

@@ -248,9 +248,9 @@ fn a_reassigned_replica_is_rebuilt_and_one_that_was_pinned_by_hand_is_not() {
     let pins = block_on(async {
         let admin = Admin::new(native::connect(&four.cluster.bootstrap(), LIMIT).await);
         [
-            admin.pins("raised").await,
-            admin.soft_pins("raised").await,
-            admin.soft_pins("pinned").await,
+            admin.rebalancer().pins("raised").await,
+            admin.rebalancer().soft_pins("raised").await,
+            admin.rebalancer().soft_pins("pinned").await,
         ]
     });
     assert_eq!(pins.map(|pins| pins.expect("a response")), [vec![0], vec![0], vec![]]);

@@ -1,7 +1,7 @@
 //! Copies of data directories that are older than the bucket.
 
 use super::s3::Action;
-use super::site::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
+use super::tiered_cluster::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
 use crate::audit;
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;

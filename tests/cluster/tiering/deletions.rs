@@ -1,7 +1,7 @@
 //! What is deleted reaches the bucket first, or the user is told.
 
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, TieredCluster, is_put, numbered};
+use super::tiered_cluster::{EARLIEST, PENDING, TieredCluster, is_put, numbered};
 use crate::audit::{self, Transactional};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::direct::{PRODUCE_VERSION, produce};

@@ -1,7 +1,9 @@
 //! Leader changes, new replicas, and the loss of the quorum.
 
 use super::s3::Action;
-use super::site::{EARLIEST, LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_put, numbered};
+use super::tiered_cluster::{
+    EARLIEST, LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_put, numbered,
+};
 use crate::audit::{Transactional, committed};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::direct::{PRODUCE_VERSION, produce};

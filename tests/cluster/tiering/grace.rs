@@ -1,7 +1,7 @@
 //! Deletions within the grace period, and after it.
 
 use super::s3::Action;
-use super::site::{EARLIEST, TIERED_TOPIC, TieredCluster};
+use super::tiered_cluster::{EARLIEST, TIERED_TOPIC, TieredCluster};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 

@@ -1,7 +1,7 @@
 //! Repairs between the two tiers, and of the index.
 
 use super::s3::Action;
-use super::site::{LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
+use super::tiered_cluster::{LOCAL, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::Transactional;
 use crate::common::commands::purlin_at;
 use crate::common::scratch;

@@ -13,8 +13,8 @@ mod positions;
 mod reads;
 mod retention;
 mod settings;
-mod site;
 mod stores;
+mod tiered_cluster;
 mod undo;
 mod uploads;
 

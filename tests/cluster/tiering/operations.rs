@@ -1,7 +1,7 @@
 //! What health, metrics, `topic describe` and the console show of tiered storage.
 
 use super::s3::Action;
-use super::site::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
+use super::tiered_cluster::{LOCAL, TIERED_TOPIC, TieredCluster, is_get};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::scratch;
 use crate::common::wait::eventually;

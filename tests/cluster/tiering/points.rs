@@ -1,7 +1,7 @@
 //! Restore points. A copy of the bucket stands for the loss of all nodes at that moment.
 
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_put};
+use super::tiered_cluster::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::cluster::block_on;
 use crate::common::commands::{finish, purlin_at};

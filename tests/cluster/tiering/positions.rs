@@ -1,6 +1,6 @@
 //! A group's lag, age and deleted offsets, and `-N`, in every place that shows them.
 
-use super::site::{TieredCluster, is_get};
+use super::tiered_cluster::{TieredCluster, is_get};
 use crate::audit;
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::data::Chance;

@@ -1,7 +1,7 @@
 //! Cold fetches and look-ups.
 
 use super::s3::Action;
-use super::site::{
+use super::tiered_cluster::{
     EARLIEST, LOCAL, PENDING, TIERED, TIERED_TOPIC, TieredCluster, is_get, list_request, numbered,
 };
 use crate::audit;

@@ -1,7 +1,7 @@
 //! Expiry, DeleteRecords, and turning tiering on and off.
 
 use super::s3::Action;
-use super::site::{EARLIEST, LOCAL, PENDING, TIERED, TieredCluster, is_put, numbered};
+use super::tiered_cluster::{EARLIEST, LOCAL, PENDING, TIERED, TieredCluster, is_put, numbered};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 use purlin_base::protocol::ErrorCode;

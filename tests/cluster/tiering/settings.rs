@@ -1,6 +1,6 @@
 //! The settings and topic configs of tiered storage.
 
-use super::site::TieredCluster;
+use super::tiered_cluster::TieredCluster;
 use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::wait::eventually;

@@ -1,7 +1,7 @@
 //! Stores that cannot delete several objects with one request.
 
 use super::s3::{Action, Request, Server};
-use super::site::TieredCluster;
+use super::tiered_cluster::TieredCluster;
 use crate::common::script::Shell;
 use crate::common::wait::eventually;
 use crate::common::{Node, NodeLocation, scratch};

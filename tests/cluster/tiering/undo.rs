@@ -2,7 +2,7 @@
 
 use super::points::{TABLE, records, set, table, wait_for_point};
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
+use super::tiered_cluster::{EARLIEST, PENDING, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::now_ms;

@@ -1,7 +1,7 @@
 //! Uploads through crashes and outages.
 
 use super::s3::{Action, Server};
-use super::site::{LOCAL, PENDING, TIERED, TIERED_TOPIC, TieredCluster, is_get, is_put};
+use super::tiered_cluster::{LOCAL, PENDING, TIERED, TIERED_TOPIC, TieredCluster, is_get, is_put};
 use crate::audit::{Transactional, committed};
 use crate::common::wait::{LIMIT, Wait, eventually};
 use std::collections::BTreeSet;

@@ -12,8 +12,8 @@ use purlin_base::types::NodeId;
 use purlin_base::types::version::MetadataVersion;
 use purlin_metadata::state::handover::PlannedChange;
 use purlin_metadata::state::{Command, ElectLeaders, ElectionKind};
-use purlin_replication::replica::seal::{Handover, Intake};
-use purlin_replication::replica::short::News;
+use purlin_replication::replica::seal::{HandoverState, WriteAdmission};
+use purlin_replication::replica::short::CommitInput;
 use purlin_replication::replica::{self, Follower, Input, Role};
 
 /// More steps than this without a fault or a fetch are a livelock.
@@ -161,7 +161,7 @@ pub fn possible(world: &World, config: &Config, actions: &mut Vec<Action>) {
         of_controller(world, config, actions);
     }
     let is_waited_for = !world.changes.is_empty()
-        || world.nodes.iter().any(|node| node.process.handover != Handover::default());
+        || world.nodes.iter().any(|node| node.process.handover != HandoverState::default());
     if world.spent.elapses < config.elapses_max && is_waited_for {
         actions.push(Action::Elapse(MOMENT_MS));
         // A seal outlasts the commit of its change, and the way of that entry to every node.
@@ -347,9 +347,9 @@ fn of_replica(world: &World, config: &Config, node: &Node, actions: &mut Vec<Act
     match replica.role() {
         Role::Leader(_) => {
             let accepts = match intake(world, node, replica) {
-                Intake::Open => config.acks_one || replica.has_enough_replicas(),
-                Intake::CommitFirst => replica.has_enough_replicas(),
-                Intake::Paused => false,
+                WriteAdmission::Open => config.acks_one || replica.has_enough_replicas(),
+                WriteAdmission::CommitFirst => replica.has_enough_replicas(),
+                WriteAdmission::Paused => false,
             };
             if accepts && world.spent.values < config.values_max {
                 actions.push(Action::Produce(id));
@@ -388,8 +388,8 @@ fn has_news(world: &World, node: &Node, follower: &Follower) -> bool {
     })
 }
 
-fn intake(world: &World, node: &Node, replica: &replica::State) -> Intake {
-    node.process.handover.intake(replica, || i64::from(world.planned_ms))
+fn intake(world: &World, node: &Node, replica: &replica::State) -> WriteAdmission {
+    node.process.handover.write_admission(replica, || i64::from(world.planned_ms))
 }
 
 /// One node's disk is damaged once, while the node is down.
@@ -451,7 +451,7 @@ fn perform(world: &mut World, config: &Config, action: Action) -> bool {
             let node = world.node_mut(id);
             node.storage.flush();
             let upto = node.storage.view().flushed;
-            if !replication::tally(world, id, News::Flushed(upto)) {
+            if !replication::tally(world, id, CommitInput::Flushed(upto)) {
                 step(world, id, Input::Flushed { upto });
             }
         }
@@ -551,7 +551,7 @@ fn produce(world: &mut World, config: &Config, id: NodeId) {
     let replica = node.replica().expect("a leader");
     let epoch = replica.leader_epoch();
     let is_promised = config.acks_one
-        && intake(world, node, replica) == Intake::Open
+        && intake(world, node, replica) == WriteAdmission::Open
         && world.promises.fenced_epoch < Some(epoch);
     world.spent.values += 1;
     world.promises.acknowledged.extend(is_promised.then_some(value));

@@ -5,7 +5,7 @@ use super::storage::{Storage, offset};
 use super::world::Image;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::recovery::{Departures, Provenance, Trust};
-use purlin_replication::replica::seal::Handover;
+use purlin_replication::replica::seal::HandoverState;
 use purlin_replication::replica::short::{self, Tally};
 use purlin_replication::replica::{self, IsrProposal};
 
@@ -55,7 +55,7 @@ pub struct Process {
     pub replica: Option<replica::State>,
     /// What a leader has heard since its last step.
     pub tally: Option<Tally>,
-    pub handover: Handover,
+    pub handover: HandoverState,
     pub provenance: Provenance,
     pub departures: Departures,
     /// What was proposed last, to be sent again while nobody answered.

@@ -9,9 +9,11 @@ use super::replication;
 use super::sights::Sight;
 use super::world::{Alter, PARTITION, TOPIC, World, reassignment};
 use purlin_base::types::{BrokerEpoch, NodeId};
-use purlin_metadata::state::handover::preparation::{Next, Preparation, Question, Readiness};
+use purlin_metadata::state::handover::preparation::{
+    HandoverRequest, Next, Preparation, Readiness,
+};
 use purlin_metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
-use purlin_metadata::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
+use purlin_metadata::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 use purlin_metadata::state::{
     ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, State,
 };
@@ -73,7 +75,7 @@ pub struct Change {
 pub struct Stop {
     sequence: StopSequence,
     pub is_querying: bool,
-    collecting: Option<(Due, Preparation)>,
+    collecting: Option<(DueTransfers, Preparation)>,
     is_done: bool,
 }
 
@@ -94,7 +96,7 @@ pub fn prepare(world: &mut World, at: usize) -> bool {
     };
     if change.cleared.is_none() {
         let state = std::sync::Arc::clone(&world.metadata);
-        let due = planned.rehearse(&state, world.index);
+        let due = planned.dry_run(&state, world.index);
         change.cleared = query_leaders(world, &mut change.preparation, &state, &due);
         let is_given_up = change.cleared.as_ref().is_some_and(ApprovedTransfers::is_empty);
         world.seen.note(Sight::HandoverGivenUp, is_given_up && !due.optional.is_empty());
@@ -120,26 +122,26 @@ fn query_leaders(
     world: &mut World,
     preparation: &mut Preparation,
     state: &State,
-    due: &Due,
+    due: &DueTransfers,
 ) -> Option<ApprovedTransfers> {
     let now_ms = u64::from(world.planned_ms);
     // One round for each question, and one for the result.
     for _ in 0..3 {
-        let inquiries = match preparation.next(now_ms, state, due) {
+        let leader_calls = match preparation.next(now_ms, state, due) {
             Next::Write(approved_transfers) => return Some(approved_transfers),
-            Next::Query(inquiries) => inquiries,
+            Next::Query(leader_calls) => leader_calls,
         };
-        for inquiry in inquiries {
-            for transfer in inquiry.transfers {
-                let response = respond(world, inquiry.question, transfer);
-                preparation.heard(now_ms, inquiry.question, transfer, response);
+        for leader_call in leader_calls {
+            for transfer in leader_call.transfers {
+                let response = respond(world, leader_call.request, transfer);
+                preparation.record_response(now_ms, leader_call.request, transfer, response);
             }
         }
     }
     None
 }
 
-fn respond(world: &mut World, question: Question, transfer: Transfer) -> Readiness {
+fn respond(world: &mut World, question: HandoverRequest, transfer: Transfer) -> Readiness {
     let now_ms = i64::from(world.planned_ms);
     let Transfer { leader, leader_epoch, successor, .. } = transfer;
     let node = world.node_mut(leader);
@@ -149,9 +151,9 @@ fn respond(world: &mut World, question: Question, transfer: Transfer) -> Readine
     };
     let handover = &mut node.process.handover;
     let drain = match question {
-        Question::Approach => handover.approach(replica, leader_epoch, successor, now_ms),
-        Question::Drain => handover.drain_to(replica, leader_epoch, successor, now_ms),
-        Question::Collect(registration) => {
+        HandoverRequest::Approach => handover.approach(replica, leader_epoch, successor, now_ms),
+        HandoverRequest::Drain => handover.drain_to(replica, leader_epoch, successor, now_ms),
+        HandoverRequest::Collect(registration) => {
             handover.collect(replica, leader_epoch, (successor, registration), now_ms)
         }
     };
@@ -251,7 +253,7 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
             if collection.must_announce {
                 announce_stop(world, id, &image.state);
             }
-            let due = Due { optional: Vec::new(), forced: collection.transfers };
+            let due = DueTransfers { optional: Vec::new(), forced: collection.transfers };
             stop.collecting = Some((due, Preparation::collecting(collection.within_ms)));
         }
     }

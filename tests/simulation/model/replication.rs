@@ -9,7 +9,7 @@ use super::world::{Alter, FetchPayload, Image, Message, PARTITION, TOPIC, World}
 use super::{check, recovery};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin_replication::replica::short::{self, Extension, News, Tallied, Tally};
+use purlin_replication::replica::short::{self, CommitInput, Extension, Tallied, Tally};
 use purlin_replication::replica::{self, Effect, FetchClaim, FetchValidation, Input, Settings};
 
 /// What the node makes of the metadata that it has applied.
@@ -80,7 +80,7 @@ fn assign(world: &mut World, image: &Image, id: NodeId) {
             now_ms: world.now_ms(),
         },
         Some(leader) => Input::Follow { leader, epoch },
-        None => Input::Stand { epoch },
+        None => Input::BecomeIdle { epoch },
     };
     step(world, id, input);
     let node = world.node_mut(id);
@@ -157,7 +157,7 @@ pub fn deliver(world: &mut World, config: &Config, message: Message) {
 /// A fetch reaches a node that may lead.
 fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
     let now_ms = world.now_ms();
-    let is_tallied = tally(world, to, News::Fetched { claim, flushed, now_ms });
+    let is_tallied = tally(world, to, CommitInput::Fetched { claim, flushed, now_ms });
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
     let validation = match is_tallied {
@@ -304,7 +304,7 @@ fn run(
 }
 
 /// The short path of a leader. Returns false if `news` needs the general one.
-pub fn tally(world: &mut World, id: NodeId, news: News) -> bool {
+pub fn tally(world: &mut World, id: NodeId, news: CommitInput) -> bool {
     let Some(tally) = &mut world.node_mut(id).process.tally else { return false };
     match tally.hold(news) {
         Tallied::Held => {}

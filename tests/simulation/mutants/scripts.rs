@@ -344,7 +344,7 @@ fn a_move_leaves_enough_in_sync() -> Check {
         }],
     }));
     // Without a clearance, the leader would stay whatever the size of the ISR.
-    let approved_transfers = change.rehearse(&metadata, world.index).optional.into_iter().collect();
+    let approved_transfers = change.dry_run(&metadata, world.index).optional.into_iter().collect();
     world.apply_cleared(change, approved_transfers);
     let stays = world.partition().replicas.contains(&ME);
     stands("the move ended with one in sync", stays, &world)

@@ -98,7 +98,7 @@ struct World {
 
 /// Deletes on a leader as its node does, once the metadata has decided what it asked for.
 pub fn delete_records(partition: &Partition, upto: Offset) -> Result<(), Error> {
-    let (log_start, _) = partition.deletion(upto)?;
+    let (log_start, _) = partition.history().check_deletion(upto)?;
     partition.history().set_bounds(LogBounds { log_start, ..LogBounds::default() });
     partition.history().adopt_log_start();
     Ok(())
@@ -359,7 +359,7 @@ impl World {
         let mut found = BTreeMap::new();
         let mut offset = from;
         loop {
-            let response = self.partition.read(ReadRequest {
+            let response = self.partition.reads().read(ReadRequest {
                 offset,
                 bytes_max: 700,
                 at_least_one: true,
@@ -367,8 +367,10 @@ impl World {
                 current_leader_epoch: LeaderEpoch::NONE,
             });
             let Ok(response) = response else { return found };
-            let bytes =
-                self.runtime.block_on(self.partition.load(response.records)).expect("loads");
+            let bytes = self
+                .runtime
+                .block_on(self.partition.reads().load(response.records))
+                .expect("loads");
             if bytes.is_empty() {
                 return found;
             }

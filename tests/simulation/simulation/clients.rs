@@ -389,7 +389,7 @@ impl Sim {
             return;
         }
         let Some(partition) = node.partition(partition) else { return };
-        let reply = partition.read(ReadRequest {
+        let reply = partition.reads().read(ReadRequest {
             offset: self.readers[at].next,
             bytes_max: 400,
             at_least_one: true,
@@ -401,7 +401,9 @@ impl Sim {
             Records::Cold(plan) => plan.stream(self.readers[at].cursors.entry(leader).or_default()),
             Records::Ready(_) => None,
         };
-        let Ok(bytes) = self.runtime.block_on(partition.load(reply.records)) else { return };
+        let Ok(bytes) = self.runtime.block_on(partition.reads().load(reply.records)) else {
+            return;
+        };
         if let Some(streamed) = streamed {
             let agrees = bytes.starts_with(&streamed.first) || streamed.first.starts_with(&bytes);
             assert!(agrees, "a streamed read differs from a whole one");

@@ -204,7 +204,8 @@ impl Sim {
         }
         for id in (1..=self.plan.nodes).map(NodeId) {
             let node = self.node(id);
-            let failed = |one: &Arc<Partition>| one.failure().is_some() && !one.can_reopen();
+            let failed =
+                |one: &Arc<Partition>| one.failure().is_some() && !one.health().can_reopen();
             if node.table.all().iter().any(failed) && node.power_ends.is_none() {
                 self.kill(id, 50);
             }

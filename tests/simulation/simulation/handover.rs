@@ -6,9 +6,9 @@ use super::{Event, Sim};
 use purlin_base::types::{NodeId, TopicId};
 use purlin_metadata::state::Command;
 use purlin_metadata::state::handover::preparation::{
-    Inquiry, Next, Preparation, Question, Readiness,
+    HandoverRequest, LeaderCall, Next, Preparation, Readiness,
 };
-use purlin_metadata::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
+use purlin_metadata::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 use purlin_node::simulated::readiness;
 
 /// How often the controller looks for postponed moves.
@@ -72,7 +72,7 @@ impl Sim {
             Progress::Preparing(preparation) | Progress::Retrying(preparation) => preparation,
         };
         let index = self.group.log.len() - 1;
-        let due = pending.change.rehearse(self.group.newest(), index as u64 + 1);
+        let due = pending.change.dry_run(self.group.newest(), index as u64 + 1);
         let Some(approved_transfers) = self.inquire(controller, index, preparation, &due) else {
             return Round::Again;
         };
@@ -93,17 +93,17 @@ impl Sim {
         caller: NodeId,
         index: usize,
         preparation: &mut Preparation,
-        due: &Due,
+        due: &DueTransfers,
     ) -> Option<ApprovedTransfers> {
         let now_ms = self.now_ms.unsigned_abs();
-        let inquiries = match preparation.next(now_ms, &self.group.log[index].state, due) {
-            Next::Query(inquiries) => inquiries,
+        let leader_calls = match preparation.next(now_ms, &self.group.log[index].state, due) {
+            Next::Query(leader_calls) => leader_calls,
             Next::Write(approved_transfers) => return Some(approved_transfers),
         };
-        for Inquiry { question, transfers, .. } in inquiries {
+        for LeaderCall { request, transfers, .. } in leader_calls {
             for transfer in transfers {
-                if let Some(response) = self.call_leader(caller, index, question, &transfer) {
-                    preparation.heard(now_ms, question, transfer, response);
+                if let Some(response) = self.call_leader(caller, index, request, &transfer) {
+                    preparation.record_response(now_ms, request, transfer, response);
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Sim {
         &mut self,
         caller: NodeId,
         index: usize,
-        question: Question,
+        request: HandoverRequest,
         transfer: &Transfer,
     ) -> Option<Readiness> {
         let now_ms = self.now_ms;
@@ -130,10 +130,12 @@ impl Sim {
         }
         node.set_time(now_ms);
         let if_absent = if node.applied >= index { Readiness::Ready } else { Readiness::Pending };
-        let response = readiness(&node.table, question, transfer).unwrap_or(if_absent);
-        match (question, response) {
-            (Question::Drain | Question::Collect(_), Readiness::Ready) => self.count(Rare::Drained),
-            (Question::Approach, Readiness::Ready) => {}
+        let response = readiness(&node.table, request, transfer).unwrap_or(if_absent);
+        match (request, response) {
+            (HandoverRequest::Drain | HandoverRequest::Collect(_), Readiness::Ready) => {
+                self.count(Rare::Drained)
+            }
+            (HandoverRequest::Approach, Readiness::Ready) => {}
             _ => self.count(Rare::SuccessorBehind),
         }
         Some(response)

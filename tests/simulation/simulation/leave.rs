@@ -3,7 +3,7 @@
 use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin_base::types::NodeId;
-use purlin_metadata::state::handover::Due;
+use purlin_metadata::state::handover::DueTransfers;
 use purlin_metadata::state::handover::preparation::Preparation;
 use purlin_metadata::state::handover::stop::{StopFacts, StopSequence, StopStep};
 use purlin_node::simulated::{Backlogs, stop_sequence};
@@ -26,7 +26,7 @@ pub struct Leave {
 enum Stage {
     HandingOver(StopSequence),
     /// It catches up with the leaders that stay behind in a minority.
-    Collecting(Preparation, Due),
+    Collecting(Preparation, DueTransfers),
     Done,
 }
 
@@ -86,7 +86,7 @@ impl Sim {
             StopStep::Save => leave.has_saved = true,
             StopStep::RequestStop => leave.has_requested = true,
             StopStep::Collect(collection) => {
-                let due = Due { optional: Vec::new(), forced: collection.transfers };
+                let due = DueTransfers { optional: Vec::new(), forced: collection.transfers };
                 leave.stage = Stage::Collecting(Preparation::collecting(collection.within_ms), due);
             }
         }

@@ -716,7 +716,7 @@ impl Sim {
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch::NONE,
         };
-        match partition.read(request).map(|reply| reply.records) {
+        match partition.reads().read(request).map(|reply| reply.records) {
             Ok(Records::Ready(bytes)) => {
                 BatchIter::new(&bytes).flatten().all(|(header, _)| !header.is_control())
             }

@@ -283,12 +283,12 @@ impl Sim {
         let scrubs = self.plan.bad_node == Some(id.0) && (self.calm || self.rng.chance(20));
         for partition in self.node(id).table.all() {
             let index = partition.topic_partition().partition;
-            let scrubbed = if scrubs { partition.scrub(&mut |_| true) } else { Ok(()) };
-            let repaired = partition.repair(&mut |request| {
+            let scrubbed = if scrubs { partition.repairs().scrub(&mut |_| true) } else { Ok(()) };
+            let repaired = partition.repairs().repair(&mut |request| {
                 let reached =
                     |peer: NodeId| peer != id && self.passes(id, peer) && self.passes(peer, id);
                 let mut peers = self.nodes.iter().filter(|peer| reached(peer.id));
-                peers.find_map(|peer| peer.partition(index)?.read_range(request).ok())
+                peers.find_map(|peer| peer.partition(index)?.repairs().read_range(request).ok())
             });
             if let Err(error) = scrubbed.and(repaired) {
                 self.trace(|| format!("  node {id}: {error}"));

@@ -1,4 +1,7 @@
-//! The limit on changes of ACLs, users and quotas that several crates share.
+//! The limits of ACLs, users and quotas that several crates share.
 
 /// Items that one request may create, change or delete, as in Kafka.
 pub const CHANGES_PER_REQUEST_MAX: usize = 10_000;
+
+/// The most stored group memberships of a cluster.
+pub const MEMBERSHIPS_MAX: usize = 50_000;

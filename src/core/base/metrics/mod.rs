@@ -12,6 +12,7 @@ mod traffic;
 
 pub use page::CONTENT_TYPE;
 pub use page::Page;
+pub use page::largest;
 pub use recorder::Recorder;
 pub(crate) use traffic::Traffic;
 

@@ -1,11 +1,13 @@
 //! One scrape, in Prometheus's text format.
 
+use crate::ordered::{CollectTree as _, SortDyn as _};
 use crate::types::text::printable;
 use prometheus_client::encoding::{EncodeGaugeValue, EncodeMetric, MetricEncoder, prometheus_text};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry};
+use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 
 pub use prometheus_text::CONTENT_TYPE;
@@ -95,6 +97,16 @@ impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Series<M, N
     fn metric_type(&self) -> MetricType {
         M::TYPE
     }
+}
+
+/// Series of one metric whose labels users choose. Beyond that, the smallest values are left out.
+const SERIES_MAX: usize = 10_000;
+
+/// Keeps the `SERIES_MAX` largest values, in the order of their labels.
+pub fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {
+    let mut rows: Vec<_> = rows.into_iter().collect();
+    rows.sort_dyn_by(|a, b| b.1.cmp(&a.1));
+    rows.into_iter().take(SERIES_MAX).collect_tree()
 }
 
 #[cfg(test)]

@@ -71,8 +71,9 @@ catalogue! {
     /// Without unclean elections and lossy stops, ISR and ELR together never have fewer members
     /// than an acknowledgement needs.
     MinIsrRecoveryQuorum,
-    /// ISR and ELR are disjoint parts of the replicas, the leader is in the ISR, nobody fenced is,
-    /// and the ELR is empty while the ISR is large enough.
+    /// The ISR and the ELR are disjoint subsets of the replicas. The leader is in the ISR, and no
+    /// fenced broker is. The ELR is empty while the ISR has `min.insync.replicas` members and is a
+    /// majority of the replicas; otherwise it may keep replicas whose stop was planned.
     ValidControllerState,
     /// No two nodes lead the same partition in the same leader epoch.
     OneLeaderPerEpoch,
@@ -80,7 +81,7 @@ catalogue! {
     DurableAcknowledgement,
     /// A producer's batch is stored once, however often it is sent.
     IdempotentAppend,
-    /// The batches of one producer stand in the log in the order in which they were sent.
+    /// The batches of one producer are in the log in the order in which they were sent.
     ProducerOrder,
     /// The applied metadata is a function of the Raft log's committed prefix alone.
     MetadataLogMatching,

@@ -308,7 +308,7 @@ impl LogStore {
         self.writer
             .run(move || {
                 inner.log.flush()?;
-                inner.log.lock().checkpoint().map_err(io::Error::other)?;
+                inner.log.lock().checkpointer().checkpoint().map_err(io::Error::other)?;
                 let vote = inner.ends.lock().vote;
                 vote.iter().try_for_each(|vote| inner.save_vote(vote))?;
                 inner.save_flushed(inner.log.lock().flushed_offset())

@@ -47,7 +47,7 @@ impl SharedLog {
     }
 
     fn flush_once(&self) -> io::Result<()> {
-        let job = self.lock().start_flush();
+        let job = self.lock().flushing().start_flush();
         let Some(job) = job else {
             return match self.lock().failure() {
                 Some(why) => Err(io::Error::other(why.to_owned())),
@@ -55,7 +55,7 @@ impl SharedLog {
             };
         };
         let result = job.run();
-        let finished = self.lock().finish_flush(job, result);
+        let finished = self.lock().flushing().finish_flush(job, result);
         finished.map(|_| ()).map_err(io::Error::other)
     }
 }

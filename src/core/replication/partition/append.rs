@@ -151,7 +151,12 @@ impl EpochLeader<'_> {
         if !inner.replica.has_enough_replicas() {
             return Err(Error::NotEnoughReplicas);
         }
-        inner.log.as_ref().ok_or(Error::NotLeader)?.home().check_disk_space(Origin::Coordinator)?;
+        inner
+            .log
+            .as_ref()
+            .ok_or(Error::NotLeader)?
+            .log_dir()
+            .check_disk_space(Origin::Coordinator)?;
         Ok(())
     }
 

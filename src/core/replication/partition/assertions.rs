@@ -43,7 +43,7 @@ impl Inner {
     /// recovers from the files, brings it back.
     pub(super) fn halt(&mut self, reason: &str) {
         if let Some(log) = &mut self.log {
-            log.home_mut().fail(reason);
+            log.log_dir_mut().fail(reason);
         }
         self.fail(reason)
     }

@@ -50,7 +50,7 @@ impl Checkpoints<'_> {
         let flushed = inner.recovery_point();
         let log = inner.log.as_ref()?;
         let log_start = log.log_start_offset();
-        let compacted = log.compacted_offset();
+        let compacted = log.compaction_progress().upto();
         inner.promise.note_checkpoint(flushed);
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
@@ -64,13 +64,16 @@ impl Checkpoints<'_> {
     /// Writes the files of this partition that a later recovery point builds on. Waits for the disk
     /// without the lock. A failure is only logged, because it just makes recovery take longer.
     pub fn advance_recovery_point(&self) {
-        let begin = |log: &mut Log| log.start_checkpoint();
+        let begin = |log: &mut Log| log.checkpointer().start_checkpoint();
         let begun = self.0.lock().log.as_mut().map_or(Ok(None), begin);
         let done = begun.and_then(|job| {
             let Some(job) = job else { return Ok(()) };
             let result = job.run();
             let mut inner = self.0.lock();
-            inner.log.as_mut().map_or(Ok(()), |log| log.finish_checkpoint(&job, result))
+            inner
+                .log
+                .as_mut()
+                .map_or(Ok(()), |log| log.checkpointer().finish_checkpoint(&job, result))
         });
         if let Err(error) = done {
             purlin_base::warn!(partition = %self.0.name, %error, "checkpoint not written; recovery takes longer");
@@ -81,7 +84,8 @@ impl Checkpoints<'_> {
 
     /// Writes the recovery point to `durable-offsets`.
     pub fn record_recovery_point(&self) {
-        let update = self.0.lock().log.as_ref().and_then(|log| log.durable_update(false));
+        let update =
+            self.0.lock().log.as_ref().and_then(|log| log.durability().durable_update(false));
         if let Some(update) = update {
             update.write();
         }
@@ -120,7 +124,7 @@ impl Checkpoints<'_> {
         let is_due = {
             let inner = self.0.lock();
             matches!(inner.activity, Activity::Resting(..))
-                && inner.log.as_ref().is_some_and(|log| !log.is_flushed())
+                && inner.log.as_ref().is_some_and(|log| !log.durability().is_flushed())
         };
         if is_due {
             self.0.request_flush();

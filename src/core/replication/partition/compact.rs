@@ -68,7 +68,7 @@ impl Compaction<'_> {
                 log.seal_for_compaction((usable_bytes / 2).max(URGENT_SEGMENT_BYTES_MIN))?;
             let ratio_min =
                 log.config().dirty_ratio_min.min(if is_urgent { URGENT_RATIO } else { 1.0 });
-            let due = log.dirtiness(stable)?.filter(|found| {
+            let due = log.compaction().dirtiness(stable)?.filter(|found| {
                 found.dirty_bytes > 0 && (found.is_overdue || found.ratio() > ratio_min)
             });
             let lacks_space = due.is_some_and(|found| found.dirty_bytes >= usable_bytes / 2);
@@ -154,7 +154,7 @@ impl Compaction<'_> {
     /// Up to where the log is compacted; `None` once it was closed or deleted.
     #[must_use]
     pub fn compacted_offset(&self) -> Option<Offset> {
-        self.0.lock().log.as_ref().map(Log::compacted_offset)
+        self.0.lock().log.as_ref().map(|log| log.compaction_progress().upto())
     }
 }
 

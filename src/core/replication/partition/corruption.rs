@@ -71,7 +71,7 @@ impl Integrity<'_> {
     /// The first offset at which this replica's log is corrupt, if there is one.
     #[must_use]
     pub fn corrupt_from(&self) -> Option<Offset> {
-        self.0.lock().log.as_ref().and_then(Log::corrupt_from)
+        self.0.lock().log.as_ref().and_then(|log| log.corrupt_ranges().first_offset())
     }
 
     /// Reads the records above the high watermark, once in a leader epoch. No other replica may
@@ -167,7 +167,7 @@ impl Inner {
     /// Records that the log is corrupt at `offset`.
     fn corrupt_at(&mut self, offset: Offset) {
         let Some(log) = self.log.as_mut() else { return };
-        if let Err(error) = log.mark_corrupt(offset) {
+        if let Err(error) = log.corruption_marks().mark_corrupt(offset) {
             let dir = log.dir().display();
             purlin_base::error!(%dir, %error, "the corruption could not be recorded");
         }
@@ -200,10 +200,11 @@ impl Inner {
     /// Ends the fallback once a truncation or the log start has removed the corruption.
     pub(super) fn end_refetch_if_intact(&mut self) {
         if self.condition.must_refetch()
-            && let Some(log) = self.log.as_ref().filter(|log| log.corrupt_from().is_none())
+            && let Some(log) =
+                self.log.as_ref().filter(|log| log.corrupt_ranges().first_offset().is_none())
         {
             self.condition.end_refetch();
-            log.home().forget_fresh_copy();
+            log.log_dir().forget_fresh_copy();
         }
     }
 
@@ -211,7 +212,9 @@ impl Inner {
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
-                log.corrupt_from().is_none_or(|from| !self.history.would_mix(log, from))
+                log.corrupt_ranges()
+                    .first_offset()
+                    .is_none_or(|from| !self.history.would_mix(log, from))
             })
     }
 
@@ -219,7 +222,7 @@ impl Inner {
     pub(super) fn corruption_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.deferred.flush = true;
-        let from = self.log.as_ref().and_then(Log::corrupt_from);
+        let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
         if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
             // An idle follower has no other reason to tell its leader a new position.
             self.deferred.report = self.replica.follower().map(|follower| FlushReport {
@@ -247,7 +250,9 @@ impl Inner {
 
     /// Removes the record of a lost tail, once this follower has every committed record again.
     pub(super) fn forget_missing_tail(&mut self) {
-        if let Some(Err(error)) = self.log.as_mut().map(Log::forget_missing_tail) {
+        if let Some(Err(error)) =
+            self.log.as_mut().map(|log| log.corruption_marks().forget_missing_tail())
+        {
             purlin_base::warn!(%error, "the record of a repaired loss was not removed");
         }
     }
@@ -282,7 +287,7 @@ impl Inner {
 
     /// Where the fallback fetches from, if it applies. A leader serves nothing below the log start.
     pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
-        let from = log.corrupt_from().filter(|_| !self.repairs_ranges())?;
+        let from = log.corrupt_ranges().first_offset().filter(|_| !self.repairs_ranges())?;
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
 
@@ -294,7 +299,7 @@ impl Inner {
     fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
         let safe = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
-        let from = self.log.as_ref().and_then(Log::corrupt_from);
+        let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
         let requested = self.log.as_ref().and_then(|log| self.refetch_from(log));
         let usable = self.condition.is_usable();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {

@@ -18,11 +18,11 @@ use std::task::Poll;
 
 impl FlushTarget for Partition {
     fn start_flush(&self) -> Option<FlushJob> {
-        self.start_flush_by(Log::start_flush)
+        self.start_flush_by(|log| log.flushing().start_flush())
     }
 
     fn start_segment_flush(&self) -> Option<FlushJob> {
-        self.start_flush_by(Log::start_segment_flush)
+        self.start_flush_by(|log| log.flushing().start_segment_flush())
     }
 
     fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
@@ -32,12 +32,14 @@ impl FlushTarget for Partition {
         let Some(mut inner) = self.try_lock_without_delivery() else { return Poll::Pending };
         self.inbox.deliver(&mut inner, None);
         let is_ending = inner.condition.is_ending();
-        let started = match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
-            Some(log) => {
-                log.start_small_flush().map_or(Poll::Pending, |job| Poll::Ready(Some(job)))
-            }
-            None => Poll::Ready(None),
-        };
+        let started =
+            match inner.log.as_mut().filter(|log| !is_ending && !log.durability().is_flushed()) {
+                Some(log) => log
+                    .flushing()
+                    .start_small_flush()
+                    .map_or(Poll::Pending, |job| Poll::Ready(Some(job))),
+                None => Poll::Ready(None),
+            };
         self.release(inner);
         started
     }
@@ -65,7 +67,7 @@ impl FlushTarget for Partition {
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
         // The durable offset is recorded before the acknowledgement, so that recovery can detect a
         // loss. The write happens without the lock, because it may wait for the disk.
-        let update = || self.lock().log.as_ref()?.durable_update(result.is_ok());
+        let update = || self.lock().log.as_ref()?.durability().durable_update(result.is_ok());
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
         }
@@ -88,7 +90,7 @@ impl Partition {
     fn end_flush(&self, mut inner: MutexGuard<'_, Inner>, job: FlushJob, result: io::Result<()>) {
         // The partition was closed or deleted meanwhile, so no request waits for this flush.
         let Some(log) = inner.log.as_mut() else { return };
-        match log.finish_flush(job, result) {
+        match log.flushing().finish_flush(job, result) {
             Ok(upto) if inner.replica.leader().is_some() => {
                 let before = inner.replica.high_watermark();
                 self.inbox.deliver(&mut inner, Some(upto));

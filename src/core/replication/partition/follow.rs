@@ -184,7 +184,7 @@ impl Inner {
         let view = self.replica.log();
         Some(FollowerStatus {
             position,
-            is_verified: follower.is_matched() && log.is_whole(),
+            is_verified: follower.is_matched() && log.corrupt_ranges().is_empty(),
             flush_target: self.replica.needs_flush().then_some(view.end),
         })
     }
@@ -329,7 +329,7 @@ impl Inner {
                 // This order says nothing new about the records.
                 return Ok(Applied::Stale);
             }
-            Order::Truncate { to, .. } if to < log.compacted_offset() => {
+            Order::Truncate { to, .. } if to < log.compaction_progress().upto() => {
                 // Compaction may have removed records in favour of those that are now truncated.
                 // The leader may still have them, so only a copy from the log start is sure to be
                 // complete.
@@ -364,7 +364,9 @@ impl Inner {
         let truncated = saved
             .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.
-            .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
+            .and_then(
+                |()| if diverges { log.corruption_marks().forget_missing_tail() } else { Ok(()) },
+            );
         let view = truncated.map(|()| view_of(log)).map_err(|error| self.stop_or_retry(&error))?;
         self.on_truncated(view);
         Ok(Applied::Truncated)
@@ -383,7 +385,7 @@ impl Inner {
 
     /// What a checkpoint may promise now.
     pub(super) fn recovery_point(&self) -> Offset {
-        self.promise.next(self.log.as_ref().map(Log::recovery_point))
+        self.promise.next(self.log.as_ref().map(|log| log.durability().recovery_point()))
     }
 
     /// Appends the leader's records, and calls `step` with the new log end, even if none or only
@@ -404,7 +406,8 @@ impl Inner {
         self.promise.end_truncation();
         let appended = append(log, records);
         let end = log.log_end_offset();
-        self.deferred.recovery_point_lowered |= self.promise.exceeds(log.recovery_point());
+        self.deferred.recovery_point_lowered |=
+            self.promise.exceeds(log.durability().recovery_point());
         self.deferred.appended_bytes += records.len() as u64;
         step(self, end);
         match appended {

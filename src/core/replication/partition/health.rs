@@ -56,7 +56,7 @@ impl Health<'_> {
     pub fn can_reopen(&self) -> bool {
         let inner = self.0.lock();
         let works = |log: &Log| {
-            log.home().is_reopenable()
+            log.log_dir().is_reopenable()
                 || (inner.condition.is_disk_excused() && log.failure().is_none())
         };
         inner.condition.failure().is_some() && inner.log.as_ref().is_some_and(works)

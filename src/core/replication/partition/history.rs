@@ -105,7 +105,7 @@ impl History {
 
     /// Whether a peer's batches at `offset` would not fit the rest of `log`.
     pub(super) fn would_mix(&self, log: &Log, offset: Offset) -> bool {
-        let is_compacted = log.config().compact && offset < log.compacted_offset();
+        let is_compacted = log.config().compact && offset < log.compaction_progress().upto();
         self.may_differ_at(offset) || (is_compacted && !Mutant::RepairMixesCompaction.is_active())
     }
 

@@ -33,7 +33,11 @@ impl Reclaim<'_> {
     /// Expires idempotency keys. Returns how many are left, and whether new ones were being
     /// refused.
     pub fn expire_keys(&self, lifetime_ms: i64) -> (usize, bool) {
-        self.0.lock().log.as_mut().map_or((0, false), |log| log.expire_keys(lifetime_ms))
+        self.0
+            .lock()
+            .log
+            .as_mut()
+            .map_or((0, false), |log| log.producer_expiry().expire_keys(lifetime_ms))
     }
 
     /// Expires the producers that have been idle for `idle_ms`.
@@ -41,7 +45,7 @@ impl Reclaim<'_> {
         let mut inner = self.0.lock();
         let high_watermark = inner.replica.high_watermark();
         if let Some(log) = &mut inner.log {
-            log.forget_producers(idle_ms, high_watermark);
+            log.producer_expiry().expire_producers(idle_ms, high_watermark);
         }
     }
 

@@ -150,10 +150,10 @@ impl Inbox {
                 *contents = Contents::default();
                 return false;
             };
-            if is_lone && let Some(job) = log.start_small_flush() {
+            if is_lone && let Some(job) = log.flushing().start_small_flush() {
                 contents.flush = Some(Flush::Prepared(job));
             }
-            contents.in_flight = log.flush_in_flight();
+            contents.in_flight = log.durability().flush_in_flight();
             contents.role = match inner.replica.leader() {
                 Some(_) if log.epochs().latest() > Some(epoch) => None,
                 Some(_) => Tally::of(&inner.replica).map(Role::Leader),
@@ -182,12 +182,14 @@ impl Contents {
         self.in_flight = None;
         match flush {
             Flush::Prepared(job) => {
-                log.abandon_small_flush(job);
+                log.flushing().abandon_small_flush(job);
                 None
             }
-            Flush::Ended(flush) => {
-                log.finish_logged_flush(flush).map_err(|error| inner.fail(&error.to_string())).ok()
-            }
+            Flush::Ended(flush) => log
+                .flushing()
+                .finish_logged_flush(flush)
+                .map_err(|error| inner.fail(&error.to_string()))
+                .ok(),
         }
     }
 

@@ -63,7 +63,7 @@ impl Audited<'_> {
         let high_watermark = inner.replica.high_watermark();
         Ok(Position {
             log_start: log.log_start_offset(),
-            compacted: log.compacted_offset(),
+            compacted: log.compaction_progress().upto(),
             last_stable: log.last_stable_offset(high_watermark),
             high_watermark,
             log_end: log.log_end_offset(),
@@ -74,7 +74,7 @@ impl Audited<'_> {
     /// Reads from the batch that holds `from`. The chunk is empty if no batch ends before `upto`.
     /// The caller must keep the log from being compacted meanwhile.
     pub fn read(&self, from: Offset, upto: Offset, bytes_max: usize) -> Result<Chunk, Obstacle> {
-        let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.home().job_memory());
+        let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.log_dir().job_memory());
         let (plan, memory) = self.partition.lock().audited_log(self.epoch).map(plan)?;
         let read = memory.read(plan.map_err(|error| self.obstacle(error))?, Queueing::Wait);
         let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;
@@ -89,7 +89,7 @@ impl Audited<'_> {
                 return Err(Obstacle::Overtaken(log.log_start_offset()));
             }
             let next = next_offset(&batches).filter(|_| has_transactions);
-            next.map_or(Ok(Vec::new()), |next| log.aborted_transactions(from, next))
+            next.map_or(Ok(Vec::new()), |next| log.segments().aborted_transactions(from, next))
         };
         Ok(Chunk { batches, aborted: aborted.map_err(|error| self.obstacle(error))? })
     }
@@ -112,7 +112,9 @@ impl Inner {
         let log = self.log.as_ref().filter(|_| self.condition.is_usable());
         match log {
             None => unavailable("is stopped"),
-            Some(log) if log.corrupt_from().is_some() => unavailable("awaits a repair"),
+            Some(log) if log.corrupt_ranges().first_offset().is_some() => {
+                unavailable("awaits a repair")
+            }
             Some(_) if self.replica.leader_epoch() > epoch => unavailable("has another leader"),
             Some(_) if self.replica.leader_epoch() < epoch => {
                 Err(Obstacle::Busy("lags in metadata".to_owned()))

@@ -83,7 +83,7 @@ impl Partition {
         let view = view_of(&log);
         let high_watermark = log.confirmed_high_watermark(options.high_watermark);
         let replica = replica::State::new(options.node, options.settings, view, high_watermark);
-        let must_refetch = log.owes_fresh_copy();
+        let must_refetch = log.corrupt_ranges().needs_fresh_copy();
         let inner = Inner {
             log_trust: LogTrust::of(&log),
             writers: Default::default(),
@@ -167,7 +167,7 @@ impl Partition {
         });
         if inner.replica.leader_epoch() == epoch {
             if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
-                log.home_mut().has_peers = has_peers;
+                log.log_dir_mut().has_peers = has_peers;
             }
             inner.replicas = decided;
         }
@@ -226,7 +226,7 @@ impl Partition {
     pub fn retry_flush(&self) {
         let mut inner = self.lock();
         let flush = inner.condition.take_postponed_flush()
-            || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
+            || inner.log.as_ref().is_some_and(|log| log.durability().has_failed_in_background());
         let failed = inner.condition.take_report();
         drop(inner);
         self.finish(DeferredActions {
@@ -259,7 +259,7 @@ impl Partition {
             return Err(Error::Storage(reason));
         }
         let log_start = log.log_start_offset();
-        let compacted = log.compacted_offset();
+        let compacted = log.compaction_progress().upto();
         let flushed = log.close()?;
         Ok(Some(Checkpoint { flushed, high_watermark, log_start, compacted }))
     }
@@ -281,7 +281,7 @@ impl Partition {
             let mut inner = self.lock();
             inner.condition.end();
             inner.waiters.fail_all(Outcome::NotLeader);
-            let flushing = inner.log.as_ref().is_some_and(Log::is_flushing);
+            let flushing = inner.log.as_ref().is_some_and(|log| log.durability().is_flushing());
             let log = (!flushing || begun.elapsed() > FLUSH_TIMEOUT).then(|| inner.log.take());
             self.release(inner);
             if let Some(log) = log {

@@ -28,7 +28,7 @@ impl LogTrust {
         Self {
             records_commits: false,
             missed_election: false,
-            was_corrupt: log.corrupt_from().is_some(),
+            was_corrupt: log.corrupt_ranges().first_offset().is_some(),
             recovered_end: log.log_end_offset(),
             tail_verified_in: None,
         }

@@ -473,7 +473,8 @@ impl Inner {
                 }
                 Effect::RequestFlush => {
                     deferred.flush = true;
-                    deferred.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
+                    deferred.flush_bytes =
+                        self.log.as_ref().map_or(0, |log| log.durability().unflushed_bytes());
                 }
                 Effect::AdvanceHighWatermark(high_watermark) => {
                     // Consumers are woken first, so that a fetch that follows the acknowledgement
@@ -517,7 +518,7 @@ impl Inner {
 
     /// Stops the replica after a storage error. The node reopens it unless the disk is at fault.
     fn fail_with(&mut self, error: &purlin_storage::Error) {
-        let disk_works = matches!((&self.log, error), (Some(log), purlin_storage::Error::Io { source, .. }) if log.home().reopening_fixes(source));
+        let disk_works = matches!((&self.log, error), (Some(log), purlin_storage::Error::Io { source, .. }) if log.log_dir().reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
             self.stop_for_reopening(&error.to_string())
         } else {

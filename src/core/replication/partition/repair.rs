@@ -83,7 +83,7 @@ impl Repair<'_> {
         let plan = plan.ok_or(out_of_range)?;
         // DeleteRecords may have put the log start inside a batch.
         let is_at_start = request.from <= start.max(inner.history.log_start());
-        let memory = log.home().job_memory();
+        let memory = log.log_dir().job_memory();
         let leads = inner.replica.leader().is_some();
         let is_compacted = log.config().compact;
         drop(inner);
@@ -113,13 +113,14 @@ impl Repair<'_> {
 
     /// Rebuilds the transaction indexes that failed their check.
     fn rebuild_txn_indexes(&self) -> Result<(), Error> {
-        let segments = self.0.inspect_log(Log::segment_count);
+        let segments = self.0.inspect_log(|log| log.segments().len());
         for _ in 0..segments {
-            let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
-                let Some(mut job) = job else { return Ok(false) };
-                job.run()?;
-                self.change_log(|log| log.finish_txn_rebuild(job)).map(|()| true)
-            });
+            let rebuilt =
+                self.change_log(|log| log.repairer().start_txn_rebuild()).and_then(|job| {
+                    let Some(mut job) = job else { return Ok(false) };
+                    job.run()?;
+                    self.change_log(|log| log.repairer().finish_txn_rebuild(job)).map(|()| true)
+                });
             match rebuilt {
                 Ok(true) => self.0.request_flush(),
                 Ok(false)
@@ -151,10 +152,11 @@ impl Repair<'_> {
         offset: Offset,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Offset>, Error> {
-        let Ok(mut job) = self.change_log(|log| Ok(log.start_scrub(offset))) else {
+        let Ok(mut job) = self.change_log(|log| Ok(log.repairer().start_scrub(offset))) else {
             return Ok(None);
         };
-        match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
+        match job.run(pace).and_then(|()| self.change_log(|log| log.repairer().finish_scrub(&job)))
+        {
             Ok(()) | Err(purlin_storage::Error::Moved) => Ok(job.next()),
             Err(purlin_storage::Error::CalledOff) => Ok(None),
             Err(error) => {
@@ -276,7 +278,8 @@ impl Repair<'_> {
         first: Bytes,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
     ) -> Result<(), purlin_storage::Error> {
-        let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
+        let mut job: RepairJob =
+            self.change_log(|log| log.repairer().start_repair(request.from))?;
         // From here on, the job itself notices a truncation.
         if self.0.leader_epoch() != request.leader_epoch {
             return Err(purlin_storage::Error::Moved);
@@ -289,7 +292,7 @@ impl Repair<'_> {
             job.add(&fetch(&request).ok_or(purlin_storage::Error::CalledOff)?)?;
         }
         job.copy_rest()?;
-        self.change_log(|log| log.finish_repair(job))
+        self.change_log(|log| log.repairer().finish_repair(job))
     }
 
     /// Resigns if the electable followers are all stuck before the end of this hole. They cannot

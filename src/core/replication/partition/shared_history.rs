@@ -97,7 +97,7 @@ impl SharedHistory<'_> {
     pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
         let now = self.0.clock.now();
         let inner = self.0.lock();
-        let due = inner.led_log(LeaderEpoch::NONE).ok()?.expired_upto(now)?;
+        let due = inner.led_log(LeaderEpoch::NONE).ok()?.compaction().expired_upto(now)?;
         let leader = inner.replica.leader()?;
         let mut flushed = leader.followers().map(|(_, progress)| progress.flushed);
         let horizon = flushed.try_fold(due, |least, flushed| Some(least.min(flushed?)))?;
@@ -129,7 +129,10 @@ impl SharedHistory<'_> {
         let log = inner.log.as_ref()?;
         let removed_below =
             inner.history.inherited().max(log.compaction_progress().tombstones_removed_below());
-        Some(Tombstones { removed_below, applied_below: log.compacted_offset().max(removed_below) })
+        Some(Tombstones {
+            removed_below,
+            applied_below: log.compaction_progress().upto().max(removed_below),
+        })
     }
 
     /// Discards this replica's contents, because they differ from those of the others. A leader
@@ -140,7 +143,7 @@ impl SharedHistory<'_> {
         let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
         let Some(log) = inner.log.as_mut().filter(has_records) else { return };
         purlin_base::error!(partition = %self.0.name, reason, "the replica will be copied afresh");
-        if let Err(error) = log.owe_fresh_copy() {
+        if let Err(error) = log.corruption_marks().require_fresh_copy() {
             purlin_base::error!(partition = %self.0.name, %error, "that could not be recorded");
         }
         inner.condition.begin_refetch();
@@ -168,7 +171,10 @@ impl Inner {
         let Some(log) = self.log.as_mut() else { return };
         let truncated =
             if end == log.log_start_offset() { log.reset_to(end) } else { log.truncate_to(end) };
-        match truncated.and_then(|()| log.forget_missing_tail()).map(|()| view_of(log)) {
+        match truncated
+            .and_then(|()| log.corruption_marks().forget_missing_tail())
+            .map(|()| view_of(log))
+        {
             Ok(view) => self.on_truncated(view),
             Err(error) => self.fail_with(&error),
         }
@@ -181,7 +187,7 @@ impl Inner {
             self.adopt_log_start(leads);
         }
         if let Some(log) = self.log.as_mut().filter(|_| leads) {
-            log.note_missing(self.history.bounds().horizon);
+            log.corruption_marks().note_missing(self.history.bounds().horizon);
         }
     }
 

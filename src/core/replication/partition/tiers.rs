@@ -264,7 +264,8 @@ impl TieredLog<'_> {
     pub fn max_timestamp_below(self, offset: Offset) -> Option<TimestampMs> {
         let inner = self.0.lock();
         let is_whole = |log: &&Log| {
-            log.corrupt_from().is_none() && log.log_start_offset() <= inner.history.log_start()
+            log.corrupt_ranges().first_offset().is_none()
+                && log.log_start_offset() <= inner.history.log_start()
         };
         inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
     }

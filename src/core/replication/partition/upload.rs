@@ -84,7 +84,7 @@ impl Uploads<'_> {
         queueing: Queueing,
     ) -> Result<Option<Bytes>, Error> {
         let plan = |log: &Log| {
-            (log.read(offsets.start, offsets.end, bytes_max, true), log.home().job_memory())
+            (log.read(offsets.start, offsets.end, bytes_max, true), log.log_dir().job_memory())
         };
         let (plan, memory) = self.partition.lock().led_log(self.epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
@@ -95,7 +95,7 @@ impl Uploads<'_> {
     pub fn aborted_among(&self, offsets: Range<Offset>) -> Result<Vec<Aborted>, Error> {
         let inner = self.partition.lock();
         let log = inner.led_log(self.epoch)?;
-        let found = log.aborted_transactions(offsets.start, offsets.end)?;
+        let found = log.segments().aborted_transactions(offsets.start, offsets.end)?;
         let found = found.into_iter().map(|one| Aborted {
             producer_id: one.producer_id,
             first_offset: one.first_offset,

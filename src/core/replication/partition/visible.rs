@@ -145,7 +145,7 @@ impl VisibleLog<'_> {
                 Some(Vec::new())
             }
             Isolation::ReadCommitted => Some(
-                spawn::in_place(|| log.aborted_transactions(request.offset, upto))?
+                spawn::in_place(|| log.segments().aborted_transactions(request.offset, upto))?
                     .into_iter()
                     .map(|aborted| (aborted.producer_id, aborted.first_offset))
                     .collect(),

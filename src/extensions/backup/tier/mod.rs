@@ -127,7 +127,7 @@ async fn restore_unboxed(
 /// The target's prefix in a bucket: the one that its nodes report, or else its cluster id.
 async fn own_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
     let cluster = session.admin.describe_cluster().await?;
-    let Some(report) = session.admin.reports(&cluster.brokers).await.into_values().next() else {
+    let Some(report) = session.admin.nodes().reports(&cluster.brokers).await.into_values().next() else {
         return Err(purlin_client_core::Error::refused(
             "the nodes' reports",
             ErrorCode::RequestTimedOut,

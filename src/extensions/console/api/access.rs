@@ -23,21 +23,21 @@ pub(super) fn permissions(call: &Call<'_>) -> Result<String, Error> {
 
 /// Every ACL, or `None` if the cluster has no authorizer.
 async fn all_acls(call: &Call<'_>) -> Result<Option<Vec<Acl>>, Error> {
-    let acls = call.session().await?.admin.acls(&AclFilter::default()).await;
+    let acls = call.session().await?.admin.acls().list(&AclFilter::default()).await;
     Ok(none_if(ErrorCode::SecurityDisabled, acls)?)
 }
 
 pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
     call.may.require(Operation::Describe, Resource::CLUSTER, "list users")?;
-    let mut credentials = call.session().await?.admin.users().await?;
+    let mut credentials = call.session().await?.admin.users().list().await?;
     let matches = params.search();
     credentials.retain(|one| matches(&one.user));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for acl in all_acls(call).await?.unwrap_or_default() {
         *counts.entry(acl.principal).or_default() += 1;
     }
-    let stored = call.session().await?.admin.memberships().await?.unwrap_or_default();
+    let stored = call.session().await?.admin.users().memberships().await?.unwrap_or_default();
     let users = credentials.chunk_by(|a, b| a.user == b.user).collect();
     let page = params.page(users)?.map(|own| {
         let name = own.first().map_or("", |one| &one.user);
@@ -89,7 +89,7 @@ pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
 pub(super) async fn quotas(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
     call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "list quotas")?;
-    let mut all = call.session().await?.admin.quotas().await?;
+    let mut all = call.session().await?.admin.quotas().list().await?;
     let matches = params.search();
     all.retain(|quota| quota.entity.parts().any(|(kind, name)| matches(name.unwrap_or(kind))));
     let page = params.page(all)?.map(|quota| {

@@ -156,7 +156,7 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let (session, snapshot, topic) = find(call, name).await?;
     let disks = disks(call, &session).await;
     let moves = match may_see_replicas(call) {
-        true => session.admin.moves_for(&topic).await,
+        true => session.admin.replicas().moves_for(&topic).await,
         false => Moves::default(),
     };
     let replication = moves.replication(&topic);

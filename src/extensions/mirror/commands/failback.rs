@@ -18,7 +18,7 @@ use purlin_client_core::bulk::concurrently;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
-    Mirror, Notes, PartitionId, Return, Sheet, Step, splits_tier,
+    Mirror, NoteKind, Notes, PartitionId, Return, Step, splits_tier,
 };
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
@@ -182,7 +182,7 @@ pub(crate) async fn run(
         return Ok(afresh);
     }
     truncate(task, source, &inherited, &returns).await?;
-    readiness::rewrite(task, Sheet::AddedMemberships, &Notes::new(), &added_memberships).await?;
+    readiness::rewrite(task, NoteKind::AddedMemberships, &Notes::new(), &added_memberships).await?;
     readiness::waive(task, waivers, Vec::new()).await?;
     Ok(afresh)
 }

@@ -5,7 +5,7 @@ use crate::error::Result;
 use crate::node::Task;
 use crate::readiness::{notes, rewrite, scope};
 use crate::status;
-use purlin_metadata::state::mirror::{Intake, Sheet};
+use purlin_metadata::state::mirror::{Intake, NoteKind};
 
 /// Stores what a failover of these topics leaves behind.
 pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
@@ -15,7 +15,7 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
         return Ok(());
     }
     let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
-    let old = notes(task, Sheet::FailoverGaps);
+    let old = notes(task, NoteKind::FailoverGaps);
     let list = found.readiness.unwrap_or_default().without_values();
     let mut new = old.clone();
     let chosen = Names::new(patterns);
@@ -37,5 +37,5 @@ pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> 
             .filter(stays)
             .map(|gap| (gap.name.clone(), gap.cause.clone())),
     );
-    rewrite(task, Sheet::FailoverGaps, &old, &new).await
+    rewrite(task, NoteKind::FailoverGaps, &old, &new).await
 }

@@ -21,7 +21,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TopicId};
-use purlin_metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Sheet, Step};
+use purlin_metadata::state::mirror::{Intake, Link, Mirror, NoteKind, Phase, Settings, Step};
 use purlin_metadata::{Image, state};
 use purlin_security::access::{Operation, Resource, Session, audit};
 use serde_json::{Value, json};
@@ -141,7 +141,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                     topic: *id,
                     clusters: link.lineage.clone(),
                     is_mirrored: link.phase != Phase::Open,
-                    refusal: image.state().mirror_refusal(image.topic_by_id(*id)?.name.as_str()),
+                    refusal: image.state().read_only_reason(image.topic_by_id(*id)?.name.as_str()),
                     moved: link.moved.clone(),
                 })
             };
@@ -163,7 +163,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 .map(|mirror| json!((&mirror.acls, &mirror.users, &mirror.group_configs)));
         }
         Command::AddedMemberships => {
-            return Ok(json!(readiness::notes(task, Sheet::AddedMemberships)));
+            return Ok(json!(readiness::notes(task, NoteKind::AddedMemberships)));
         }
         Command::Expected => return expected(task, task.mirror(&image)?).await,
         Command::Verify(_) => return fail("this command line is too old; upgrade it"),

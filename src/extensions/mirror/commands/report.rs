@@ -180,7 +180,7 @@ async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Rep
     starts.retain(|topic_partition, start| {
         ends.get(topic_partition) > Some(start) && topics.contains_key(&topic_partition.0)
     });
-    if !source.admin.is_purlin().await? {
+    if !source.admin.features().is_purlin().await? {
         timeout(STALL_TIMEOUT, old_formats(source, source_topics, &starts, report)).await??;
     }
     Ok(())

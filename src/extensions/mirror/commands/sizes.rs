@@ -55,11 +55,11 @@ fn measure(node: &Node, (id, index): PartitionId, start: Offset) -> Result<Size>
     let offsets = partition.offsets()?;
     let start = start.max(offsets.log_start).min(offsets.log_end);
     let uploads = partition.uploads(offsets.leader_epoch);
-    let (local_start, mut bytes) = uploads.local_rest(start)?;
+    let (local_start, mut bytes) = uploads.local_tail(start)?;
     if let Some(pointer) = topic.bounds(index).pointer().filter(|_| start < local_start) {
         // The metadata has only the size of the whole remote tier, so records that exist only there
         // are estimated from their mean size.
-        let in_both = bytes.saturating_sub(uploads.local_rest(pointer.end)?.1);
+        let in_both = bytes.saturating_sub(uploads.local_tail(pointer.end)?.1);
         let (first, _) = pointer.first;
         let part = local_start.since(start) as f64 / local_start.since(first).max(1) as f64;
         bytes += (pointer.bytes.saturating_sub(in_both) as f64 * part) as u64;

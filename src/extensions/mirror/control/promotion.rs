@@ -141,7 +141,7 @@ impl Promotion<'_> {
         let (groups, probed, is_purlin) = futures::join!(
             groups,
             writers::probe(source, &watched, task.now()),
-            source.admin.is_purlin()
+            source.admin.features().is_purlin()
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.

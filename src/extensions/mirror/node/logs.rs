@@ -78,7 +78,7 @@ pub(crate) fn end(
     if aborts {
         let mut rewriter = rewriter(&partition).ok()?;
         if rewriter.finish(Offset::ZERO) > 0 {
-            partition.append_mirrored(rewriter.take(), epoch).ok()?;
+            partition.in_epoch(epoch).append_mirrored(rewriter.take()).ok()?;
         }
     }
     let before = partition.offsets().ok().filter(|offsets| offsets.leader_epoch == epoch)?;
@@ -107,5 +107,5 @@ pub(crate) async fn read(
         current_leader_epoch: LeaderEpoch::NONE,
     };
     let found = partition.tiered().read_loaded(request).await?;
-    Ok((partition.load(found.records).await?, found.aborted))
+    Ok((partition.reads().load(found.records).await?, found.aborted))
 }

@@ -12,7 +12,7 @@ use super::node::calls::{self, Call};
 use super::source::Source;
 use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
-use purlin_metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
+use purlin_metadata::state::mirror::{Intake, NOTES_MAX, NoteKind, Notes, Step};
 
 /// The parts of the list, which the director replaces one at a time, and the kinds in each.
 const SECTIONS: [(DirectorJob, &[&str]); 5] = [
@@ -35,12 +35,12 @@ pub(super) async fn or_gap(
     Ok(vec![Item::left_out(plural, cause).unwaivable()])
 }
 
-pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
+pub(super) fn notes(task: &Task, sheet: NoteKind) -> Notes {
     task.node.image().state().mirrors().notes(&task.name, sheet).clone()
 }
 
 /// Commits the difference between two states of a sheet, one of the mirror's lists in the metadata.
-pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes) -> Result<()> {
+pub(super) async fn rewrite(task: &Task, sheet: NoteKind, old: &Notes, new: &Notes) -> Result<()> {
     let removed =
         old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), None));
     let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
@@ -56,12 +56,12 @@ pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes)
 
 /// The scope of these topics, with the mirror's stored waivers.
 pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
-    Scope { topics, waivers: notes(task, Sheet::Waivers).into_keys().collect() }
+    Scope { topics, waivers: notes(task, NoteKind::Waivers).into_keys().collect() }
 }
 
 pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
     let image = task.node.image();
-    let old = notes(task, Sheet::Waivers);
+    let old = notes(task, NoteKind::Waivers);
     task.mirror(&image)?;
     let mut new = old.clone();
     if let Some(name) = remove.iter().find(|name| new.remove(*name).is_none()) {
@@ -73,15 +73,15 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
     if new.len() > NOTES_MAX || new.keys().map(String::len).sum::<usize>() > SETTINGS_BYTES_MAX {
         return fail("the mirror has too many waivers; use patterns, such as 'group:test-*'");
     }
-    rewrite(task, Sheet::Waivers, &old, &new).await
+    rewrite(task, NoteKind::Waivers, &old, &new).await
 }
 
 /// Removes the waivers for producers, because they must not carry over to the next promotion.
 pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
-    let old = notes(task, Sheet::Waivers);
+    let old = notes(task, NoteKind::Waivers);
     let new =
         old.clone().into_iter().filter(|(name, _)| !name.starts_with("producer")).collect_tree();
-    rewrite(task, Sheet::Waivers, &old, &new).await
+    rewrite(task, NoteKind::Waivers, &old, &new).await
 }
 
 /// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and
@@ -98,7 +98,7 @@ pub(super) fn require(
 
 fn stored_gaps(task: &Task, duty: DirectorJob) -> Notes {
     let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == duty).flat_map(|(_, kinds)| *kinds);
-    let mut gaps = notes(task, Sheet::Gaps);
+    let mut gaps = notes(task, NoteKind::Gaps);
     gaps.retain(|name, _| kinds.clone().any(|kind| name.starts_with(kind)));
     gaps
 }
@@ -120,7 +120,7 @@ pub(super) async fn publish(task: &Task, duty: DirectorJob, items: Vec<Item>) ->
     new.extend(
         gaps.map(|gap| (gap.name.clone(), old.get(&gap.name).unwrap_or(&gap.cause).clone())),
     );
-    rewrite(task, Sheet::Gaps, &old, &new).await
+    rewrite(task, NoteKind::Gaps, &old, &new).await
 }
 
 fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
@@ -233,5 +233,5 @@ pub(super) async fn gather(
 }
 
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {
-    as_items(notes(task, Sheet::FailoverGaps)).collect()
+    as_items(notes(task, NoteKind::FailoverGaps)).collect()
 }

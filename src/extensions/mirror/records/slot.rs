@@ -10,7 +10,7 @@ use crate::node::logs;
 use crate::source::{Topics, same_topic};
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
-use purlin_client_core::requests::fetch_row;
+use purlin_client_core::reader::fetch_row;
 use purlin_metadata::state::bounds::Advance;
 use purlin_metadata::state::mirror::{Checkpoint, Link, PartitionId};
 use purlin_replication::partition::{Appended, Partition};
@@ -169,15 +169,17 @@ impl Slot {
             self.must_copy_afresh |= effect == Effect::CopyAfresh;
             let Effect::Append(batches) = effect else { return Ok(None) };
             self.awaited = Some(before.copied);
-            self.partition.append_mirrored(batches, self.epoch).map(Some).map_err(|error| {
-                // Without the leadership, this slot appends nothing more anyway.
-                if let (Ok(offsets), Ok(rewriter)) =
-                    (self.partition.offsets(), logs::rewriter(&self.partition))
-                {
-                    self.follower.undo(before, offsets.log_start, rewriter, now);
-                }
-                Error(format!("cannot append: {error}"))
-            })
+            self.partition.in_epoch(self.epoch).append_mirrored(batches).map(Some).map_err(
+                |error| {
+                    // Without the leadership, this slot appends nothing more anyway.
+                    if let (Ok(offsets), Ok(rewriter)) =
+                        (self.partition.offsets(), logs::rewriter(&self.partition))
+                    {
+                        self.follower.undo(before, offsets.log_start, rewriter, now);
+                    }
+                    Error(format!("cannot append: {error}"))
+                },
+            )
         });
         let appended = outcome.inspect_err(|error| self.fail(error)).ok()?;
         let Checkpoint { copied, source_end, .. } = *self.follower.checkpoint();

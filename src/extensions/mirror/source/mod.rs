@@ -16,7 +16,8 @@ use purlin_base::types::restore::may_be_same_topic;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::bulk::{Bound, Bulk, Offsets};
 use purlin_client_core::cluster::TopicInfo;
-use purlin_client_core::requests::{self, check};
+use purlin_client_core::reader;
+use purlin_client_core::requests::check;
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Security};
 use purlin_metadata::state::INTERNAL_TOPICS;
 use purlin_metadata::state::mirror::{Login, Settings};
@@ -162,12 +163,12 @@ impl Source {
         let session = self.session();
         let read = async || {
             let (node, epoch) = session.leader(&topic.name, index)?;
-            let row = requests::fetch_row(index, epoch, fetch_offset, bytes);
+            let row = reader::fetch_row(index, epoch, fetch_offset, bytes);
             let rows = [(&*topic.name, topic.id, row)];
-            let mut request = requests::fetch(rows, FETCH_WAIT_MS, (bytes > 1).into(), bytes);
+            let mut request = reader::fetch_request(rows, FETCH_WAIT_MS, (bytes > 1).into(), bytes);
             request.isolation_level = i8::from(isolation == Isolation::ReadCommitted);
             let what = "reading the source";
-            let row = self.quota.fetch(&session, node, request, || what.to_owned()).await?;
+            let row = self.quota.fetch(&session.cluster, node, request, || what.to_owned()).await?;
             match row.as_ref().map(|row| row.error_code) {
                 None | Some(ErrorCode::OffsetOutOfRange) => Ok(row),
                 Some(code) => check(code, what).map(|()| row),
@@ -217,7 +218,7 @@ impl Source {
         if !outside.urls.is_empty() {
             return Ok(Some(Registry::outside(&outside)?));
         }
-        if !self.admin.is_purlin().await? {
+        if !self.admin.features().is_purlin().await? {
             return Ok(None);
         }
         match Registry::of_cluster(&self.cluster).await {

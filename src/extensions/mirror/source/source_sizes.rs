@@ -111,7 +111,7 @@ fn local(extents: &[Extent]) -> Sample {
 /// The size by Purlin's own figures, if the source has them.
 async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<u64> {
     let nodes = source.cluster.snapshot().brokers.into_keys();
-    let reports = join_all(nodes.map(|node| source.admin.topic_usage(node, topic))).await;
+    let reports = join_all(nodes.map(|node| source.admin.replicas().topic_usage(node, topic))).await;
     let mut tiers = BTreeMap::<i32, TierUsage>::new();
     for (index, _, usage) in reports.into_iter().flatten().flatten() {
         if let Some(usage) = usage {

@@ -26,7 +26,7 @@ async fn denials(source: &Source) -> Result<Option<Vec<Acl>>> {
         permission: Some(Permission::Deny),
         ..AclFilter::default()
     };
-    match or_empty(source.admin.acls(&filter).await) {
+    match or_empty(source.admin.acls().list(&filter).await) {
         Err(error) if is_denied(&error) => Ok(None),
         acls => Ok(Some(acls?)),
     }

@@ -15,7 +15,7 @@ use crate::source::{Source, Topics, is_denied, visibility};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::bulk::or_empty;
-use purlin_metadata::state::mirror::{Mirror, Notes, Phase, Sheet, Step};
+use purlin_metadata::state::mirror::{Mirror, NoteKind, Notes, Phase, Step};
 use purlin_security::access::{
     Acl, AclFilter, Change, DecoyKey, Membership, Operation, PatternType, Permission, Principal,
     ResourceType, Rules, ScramCredential, ScramMechanism, WILDCARD,
@@ -44,7 +44,7 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
 
 /// Whether the source may have ACLs other than its administrators' and its fences.
 pub(crate) async fn has_acls(source: &Source) -> Result<bool> {
-    match or_empty(source.admin.acls(&AclFilter::default()).await) {
+    match or_empty(source.admin.acls().list(&AclFilter::default()).await) {
         Err(error) if is_denied(&error) => Ok(true),
         acls => Ok(acls?.iter().any(|acl| acl.check().is_err() || exclusion(acl).is_none())),
     }
@@ -253,8 +253,8 @@ pub(crate) async fn copy(
     }
     let any = AclFilter::default();
     let (acls, users, members) = futures::join!(
-        source.admin.acls(&any),
-        source.admin.export_users(),
+        source.admin.acls().list(&any),
+        source.admin.users().export(),
         Box::pin(memberships::read(source))
     );
     source.confirm().await?;
@@ -265,7 +265,7 @@ pub(crate) async fn copy(
         Some(preview) => (&preview.mirror, &preview.added_memberships),
         None => (
             task.mirror(&image)?,
-            image.state().mirrors().notes(&task.name, Sheet::AddedMemberships),
+            image.state().mirrors().notes(&task.name, NoteKind::AddedMemberships),
         ),
     };
     let mut plan = Plan::new(mirror, image.state().access(), shared);
@@ -315,7 +315,7 @@ pub(crate) async fn copy(
         for part in plan.changes.chunks(ROWS_MAX) {
             task.commit(Step::Access(part.to_vec())).await?;
         }
-        readiness::rewrite(task, Sheet::SharedRights, shared, &plan.shared).await?;
+        readiness::rewrite(task, NoteKind::SharedRights, shared, &plan.shared).await?;
     }
     Ok(plan.items)
 }

@@ -23,7 +23,7 @@ use purlin_coordinator::group::{CopyMode, GroupType};
 use purlin_coordinator::share::{Refusal, Reset};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{Link, PartitionId, Phase, Sheet};
+use purlin_metadata::state::mirror::{Link, NoteKind, PartitionId, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -397,7 +397,7 @@ async fn read_back(
         } else if !redrives::advances_unjoined(group) {
             // Stopping the source's consumers for the cut-over must not close the gap.
             let was_gap =
-                image.state().mirrors().notes(&task.name, Sheet::Gaps).contains_key(&name);
+                image.state().mirrors().notes(&task.name, NoteKind::Gaps).contains_key(&name);
             let [sent, stored] =
                 [&sent, &stored].map(|positions| offsets_of(&image, positions, group, limits));
             items.extend(group_items::diverged(

@@ -20,10 +20,10 @@ pub(crate) fn name_of(Membership { user, group }: &Membership) -> String {
 pub(crate) async fn read(
     source: &Source,
 ) -> std::result::Result<Option<BTreeSet<Membership>>, purlin_client_core::Error> {
-    if !source.admin.is_purlin().await? {
+    if !source.admin.features().is_purlin().await? {
         return Ok(None);
     }
-    match source.admin.memberships().await {
+    match source.admin.users().memberships().await {
         Err(error) if is_denied(&error) => Ok(None),
         list => Ok(list?.map(|list| list.memberships.into_iter().collect_tree())),
     }

@@ -14,7 +14,7 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     if source.settings.without_access {
         return Ok(Vec::new());
     }
-    let quotas = match or_empty(source.admin.quotas().await) {
+    let quotas = match or_empty(source.admin.quotas().list().await) {
         Err(error) if is_denied(&error) => {
             let cause = "quotas are not compared: the mirror's user needs DescribeConfigs on the source cluster";
             return Ok(vec![Item::left_out("quotas", cause)]);

@@ -9,7 +9,7 @@ use crate::source::Source;
 use purlin_admin_api::registry::Reply;
 use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::types::text::shell_word;
-use purlin_metadata::state::mirror::{Intake, Mirror, Sheet, Step};
+use purlin_metadata::state::mirror::{Intake, Mirror, NoteKind, Step};
 use purlin_records::schema_client::import::{Plan, Problem};
 use purlin_records::schema_client::{Mode, Registry};
 use std::collections::BTreeSet;
@@ -103,7 +103,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
         return Ok(Default::default());
     };
     let target = local(task);
-    let noted = readiness::notes(task, Sheet::CopiedSubjects);
+    let noted = readiness::notes(task, NoteKind::CopiedSubjects);
     // While the registry was open, clients may have added versions to the copies.
     let is_held = task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.holds_registry);
     let known = noted.keys().filter(|_| is_held).cloned().collect_tree();
@@ -114,7 +114,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
         return Ok((items(&plan, &plan.refused), versions));
     }
     let copies = plan.copies.iter().map(|subject| (subject.clone(), String::new())).collect_tree();
-    readiness::rewrite(task, Sheet::CopiedSubjects, &noted, &copies).await?;
+    readiness::rewrite(task, NoteKind::CopiedSubjects, &noted, &copies).await?;
     if !task.mirror(&task.node.image())?.holds_registry {
         task.commit(Step::HoldRegistry(true)).await?;
     }
@@ -125,7 +125,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
 }
 
 fn has_gaps(task: &Task) -> bool {
-    readiness::notes(task, Sheet::Gaps).keys().any(|name| name.starts_with("subject"))
+    readiness::notes(task, NoteKind::Gaps).keys().any(|name| name.starts_with("subject"))
 }
 
 /// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was
@@ -161,8 +161,13 @@ pub(crate) async fn release(task: &Task) -> Result<()> {
                     "subjects".to_owned(),
                     format!("the source's ids could not be reserved: {error}"),
                 )];
-                readiness::rewrite(task, Sheet::FailoverGaps, &Default::default(), &Tree::of(gap))
-                    .await?;
+                readiness::rewrite(
+                    task,
+                    NoteKind::FailoverGaps,
+                    &Default::default(),
+                    &Tree::of(gap),
+                )
+                .await?;
             }
             skipped => skipped?,
         }

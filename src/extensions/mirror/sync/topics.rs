@@ -15,7 +15,7 @@ use purlin_client_core::bulk::Bound;
 use purlin_client_core::cluster::TopicInfo;
 use purlin_metadata::Image;
 use purlin_metadata::state::configs::ConfigResource;
-use purlin_metadata::state::mirror::{Origin, Phase, Sheet, Step};
+use purlin_metadata::state::mirror::{NoteKind, Origin, Phase, Step};
 use purlin_metadata::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
     CreatePartitions, CreateTopics, MorePartitions, NewTopic, Response, Topic,
@@ -477,7 +477,7 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
             items.push(gap(name, format!("{cause}; {advice}")).unwaivable());
         }
     }
-    let failed_over = state.mirrors().notes(mirror, Sheet::FailoverGaps).keys();
+    let failed_over = state.mirrors().notes(mirror, NoteKind::FailoverGaps).keys();
     for theirs in failed_over.filter_map(|name| listed.get(name.strip_prefix("topic:")?)) {
         if task.mirror(image).is_ok_and(|mirror| mirror.has_retired(&theirs.name, theirs.id)) {
             let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";

@@ -27,7 +27,7 @@ pub(super) async fn reject(
         return Ok(());
     }
     // The version and the retention may both have changed since the attempt began.
-    let version = Admin::new(cluster.clone()).metadata_version().await?;
+    let version = Admin::new(cluster.clone()).features().metadata_version().await?;
     if !version.supports(Feature::DelaysByDefault) {
         return Ok(());
     }

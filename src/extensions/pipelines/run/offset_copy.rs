@@ -30,7 +30,7 @@ pub(super) struct OffsetCopy {
 impl OffsetCopy {
     /// `None` if the cluster keeps the offsets of pipelines.
     pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Option<Self>, Error> {
-        let version = Admin::new(attempt.cluster.clone()).metadata_version().await?;
+        let version = Admin::new(attempt.cluster.clone()).features().metadata_version().await?;
         let pipeline = attempt.runner.pipeline.name.clone();
         let is_needed = !version.supports(Feature::LastingPositions);
         Ok(is_needed.then(|| Self { pipeline, copied: Offsets::new() }))

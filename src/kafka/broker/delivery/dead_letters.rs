@@ -176,7 +176,7 @@ impl Queue {
             };
             let request = self.request(next, READ_BYTES_MAX, true, isolation);
             let found = self.partition.tiered().read_loaded(request).await?;
-            let batches = self.partition.load(found.records).await?;
+            let batches = self.partition.reads().load(found.records).await?;
             next_offset(&batches).ok_or(Error::Unavailable)?;
             let read = Read::new(batches, found.aborted);
             let add = move || packer.add_copies(&read, isolation).map(|()| packer);

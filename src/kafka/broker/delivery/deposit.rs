@@ -95,7 +95,7 @@ impl Delivery {
         let partition =
             self.host.table.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
         let Some(from) = from else {
-            let searched_to = partition.led_offsets(LeaderEpoch::NONE)?.high_watermark;
+            let searched_to = partition.in_epoch(LeaderEpoch::NONE).offsets()?.high_watermark;
             let (written, finished) = Default::default();
             return Ok(Deposited { written, finished, searched_to, is_complete: true });
         };
@@ -103,8 +103,8 @@ impl Delivery {
         let until = deadline();
         let turn = timeout_at(until, self.lock_of(&source).lock()).await;
         let _turn = turn.map_err(|_| partition::Error::Timeout)?;
-        let offsets = partition.led_offsets(LeaderEpoch::NONE)?;
-        partition.drained(&offsets, until).await?;
+        let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets()?;
+        partition.all_committed(&offsets, until).await?;
         if is_last {
             self.check_end_is_final(&partition, offsets.leader_epoch).await?;
         }
@@ -151,7 +151,7 @@ impl Delivery {
         };
         let missing = decode(&self.decoders, rebuild).await?;
         let bytes = missing.len() as u64;
-        let appended = partition.append_in(missing, offsets.leader_epoch)?;
+        let appended = partition.in_epoch(offsets.leader_epoch).append(missing)?;
         let name = partition.topic_partition().topic.as_str();
         purlin_base::metrics::produced(name, letters.len() as u64, bytes);
         partition.committed(&appended, deadline()).await?;
@@ -170,7 +170,7 @@ impl Delivery {
         let image = self.current_image().await?;
         let decided = image.partition(partition.topic_partition());
         let is_final = decided.is_some_and(|state| state.leader_epoch == epoch)
-            && partition.have_candidates_fetched(epoch);
+            && partition.followers().have_candidates_fetched(epoch);
         is_final
             .then_some(())
             .ok_or_else(|| Failure::Transient("its leader is changing".to_owned()))
@@ -214,7 +214,7 @@ async fn search(
             Err(_) if bytes_read > 0 => break,
             Err(_) => return Err(Error::Downloading.into()),
         };
-        let bytes = partition.load(found.records).await?;
+        let bytes = partition.reads().load(found.records).await?;
         at = next_offset(&bytes).ok_or(partition::Error::OffsetNotAvailable)?;
         bytes_read += bytes.len();
         let source = source.clone();

@@ -48,7 +48,7 @@ impl<'a> DeadLetterTopics<'a> {
 
     /// The offset from which no record may be deleted or compacted, if there is one.
     pub fn held_from(&self, partition: &Partition) -> Option<Offset> {
-        self.contains(partition).then(|| partition.settled.offset())
+        self.contains(partition).then(|| partition.dead_letter_bound.offset())
     }
 }
 
@@ -111,7 +111,7 @@ impl Delivery {
         for (partition, end) in ends {
             let partition_id = (partition.topic_id(), partition.topic_partition().partition);
             let marks = shards.iter().filter_map(|holds| holds.get(&partition_id).copied());
-            partition.settled.set_offset(marks.fold(end, Offset::min));
+            partition.dead_letter_bound.set_offset(marks.fold(end, Offset::min));
         }
         Some(())
     }

@@ -144,7 +144,7 @@ pub(super) fn is_read_only(image: &purlin_metadata::Image, partition: &Partition
 
 /// The offset below which the log is the one that the leader of `epoch` had.
 fn epoch_end(partition: &Partition, epoch: LeaderEpoch) -> Offset {
-    match partition.epoch_end_offset(LeaderEpoch::NONE, epoch) {
+    match partition.lookups().epoch_end_offset(LeaderEpoch::NONE, epoch) {
         // No later epoch has begun.
         Ok((_, end)) if end == Offset::NONE => Offset(i64::MAX),
         Ok((_, end)) => end,
@@ -169,13 +169,13 @@ async fn first_offset(
         }
     };
     // Read the end first, so that a record that arrives during the search is not skipped.
-    let end = partition.list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
+    let end = partition.lookups().list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
     let may_download = matches!(spec, OffsetSpec::Timestamp(_))
-        && partition.tiered().is_remote(partition.led_offsets(epoch)?.log_start);
+        && partition.tiered().is_remote(partition.in_epoch(epoch).offsets()?.log_start);
     if may_download {
         on_download();
     }
-    let found = partition.list_offset(spec, isolation, epoch).await;
+    let found = partition.lookups().list_offset(spec, isolation, epoch).await;
     if may_download && found.is_err() {
         // The next fetch starts another load, which costs a write to the store.
         tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
@@ -185,7 +185,7 @@ async fn first_offset(
     // the group, so they must not be skipped.
     if let Some(initial) = initial.filter(|initial| *initial < epoch && spec == OffsetSpec::Latest)
     {
-        found = found.min(partition.epoch_end_offset(epoch, initial)?.1);
+        found = found.min(partition.lookups().epoch_end_offset(epoch, initial)?.1);
     }
     Ok(if found == Offset::NONE { end } else { found })
 }
@@ -200,7 +200,7 @@ impl Queue {
     ) -> Result<Arc<Self>, Error> {
         let host = &delivery.host;
         let began = Instant::now();
-        let epoch = partition.led_offsets(LeaderEpoch::NONE)?.leader_epoch;
+        let epoch = partition.in_epoch(LeaderEpoch::NONE).offsets()?.leader_epoch;
         let not_leader = |error| if error == Error::Fenced { Error::NotLeader } else { error };
         let claimed = host.coordinators.shares().claim(key.clone(), epoch).await;
         let (claimed, expired) = claimed.map_err(Error::from).map_err(not_leader)?;
@@ -227,7 +227,7 @@ impl Queue {
                 .write(stored::to_write(&stored, key.clone(), token, 1), expired, Vec::new())
                 .await?;
         }
-        let offsets = partition.led_offsets(epoch)?;
+        let offsets = partition.in_epoch(epoch).offsets()?;
         let index = host.coordinators.shares().read_index(&key, token).await?;
         let mut memory = delivery.waiting_memory.account();
         let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
@@ -333,18 +333,19 @@ impl Queue {
 
     pub(super) fn check_leader(&self) -> Result<Offsets, Error> {
         let known = self.leader_epoch.load(Ordering::Acquire);
-        let offsets = self.partition.led_offsets(LeaderEpoch::NONE).map_err(Error::from).and_then(
-            |offsets| {
-                match offsets.leader_epoch.0 - known {
-                    0 => {}
-                    // Nobody led in between, as when a follower is removed, so the locks stay
-                    // valid.
-                    1 => drop(self.leader_epoch.fetch_max(known + 1, Ordering::AcqRel)),
-                    _ => return Err(Error::NotLeader),
-                }
-                Ok(offsets)
-            },
-        );
+        let offsets =
+            self.partition.in_epoch(LeaderEpoch::NONE).offsets().map_err(Error::from).and_then(
+                |offsets| {
+                    match offsets.leader_epoch.0 - known {
+                        0 => {}
+                        // Nobody led in between, as when a follower is removed, so the locks stay
+                        // valid.
+                        1 => drop(self.leader_epoch.fetch_max(known + 1, Ordering::AcqRel)),
+                        _ => return Err(Error::NotLeader),
+                    }
+                    Ok(offsets)
+                },
+            );
         offsets.inspect_err(|error| self.close(error.clone()))
     }
 

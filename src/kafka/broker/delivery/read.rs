@@ -127,7 +127,7 @@ impl Queue {
     pub(crate) fn bytes_ready(&self, enough: usize) -> Result<usize, Error> {
         let Some((offset, isolation, end)) = self.next_read()? else { return Ok(0) };
         let request = self.request(offset, enough.min(READ_BYTES_MAX), true, isolation);
-        Ok(match self.partition.read(request)?.records {
+        Ok(match self.partition.reads().read(request)?.records {
             Records::Ready(bytes) if next_offset(&bytes).is_none_or(|next| next >= end) => {
                 bytes.len()
             }
@@ -162,11 +162,15 @@ impl Queue {
         isolation: Isolation,
         limit: Option<&Arc<BatchLimit>>,
     ) -> Result<Read, Error> {
-        let found =
-            self.partition.read(self.request(offset, bytes_max, at_least_one, isolation))?;
+        let found = self.partition.reads().read(self.request(
+            offset,
+            bytes_max,
+            at_least_one,
+            isolation,
+        ))?;
 
         let records = limit.into_iter().fold(found.records, Records::within);
-        Ok(Read::new(self.partition.load(records).await?, found.aborted))
+        Ok(Read::new(self.partition.reads().load(records).await?, found.aborted))
     }
 
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
@@ -266,8 +270,13 @@ impl Queue {
         };
         let spec = OffsetSpec::EarliestLocal;
         let isolation = Isolation::ReadUncommitted;
-        let start =
-            self.partition.list_offset(spec, isolation, LeaderEpoch::NONE).await.ok()?.offset;
+        let start = self
+            .partition
+            .lookups()
+            .list_offset(spec, isolation, LeaderEpoch::NONE)
+            .await
+            .ok()?
+            .offset;
         (next < start && start <= fresh).then_some(start)
     }
 

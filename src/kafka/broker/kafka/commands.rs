@@ -131,7 +131,7 @@ pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
 
 pub(super) async fn rebalance_query(Input { broker, json, .. }: Input<'_>) -> Outcome {
     reply(&match serde_json::from_slice(json) {
-        Ok(query) => broker.context.metadata.rebalance_query(query).await,
+        Ok(query) => broker.context.metadata.rebalance().query(query).await,
         Err(_) => rebalance::Reply::not_understood(),
     })
 }
@@ -167,14 +167,14 @@ pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome 
     let Ok(order) = serde_json::from_slice(json) else {
         return reply(&rebalance::Reply::not_understood());
     };
-    let done = broker.context.metadata.rebalance_order(order).await;
+    let done = broker.context.metadata.rebalance().order(order).await;
     reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
 pub(super) async fn move_vote(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let order = serde_json::from_slice(json)
         .map_err(|error| (ErrorCode::InvalidRequest, format!("not a move of a vote: {error}")))?;
-    let done = broker.context.metadata.move_vote(order, is_dry_run).await;
+    let done = broker.context.metadata.handover().move_vote(order, is_dry_run).await;
     reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
@@ -182,7 +182,7 @@ pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Inpu
     let order = serde_json::from_slice(json).map_err(|error| {
         (ErrorCode::InvalidRequest, format!("not a move of the controller: {error}"))
     })?;
-    let done = broker.context.metadata.move_controller(order, is_dry_run).await;
+    let done = broker.context.metadata.handover().move_controller(order, is_dry_run).await;
     reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 

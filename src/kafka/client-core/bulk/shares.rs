@@ -127,7 +127,7 @@ impl Bulk {
     }
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
-        let rows = requests::or_no_group(self.admin.share_partitions(name, true).await)?;
+        let rows = requests::or_no_group(self.admin.share_state().partitions(name, true).await)?;
         Ok(assemble(name, rows.into_iter().map(|((topic, _), row)| (topic, row))))
     }
 
@@ -136,7 +136,7 @@ impl Bulk {
         let topic_partition = (saved.topic.as_str(), saved.partition);
         let alter = async || {
             self.admin
-                .set_share_progress(group, topic_partition, saved.start, &saved.finished, false)
+                .share_state().set_progress(group, topic_partition, saved.start, &saved.finished, false)
                 .await
         };
         self.retrying(Some(&[]), alter).await

@@ -491,7 +491,8 @@ impl GroupConsumer {
             self.starting = Some(Box::pin(std::future::ready(Ok(starts))));
             return Ok(());
         }
-        let partition = |start: &Start| (start.place.topic_id, start.place.partition);
+        let partition =
+            |start: &Start| (start.topic_partition.topic_id, start.topic_partition.partition);
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
@@ -499,23 +500,31 @@ impl GroupConsumer {
         let new = starts.iter().map(partition);
         state.member.holds(self.held.keys().copied().chain(new).collect_tree());
         drop(state);
-        for Start { place, offset, committed } in starts {
-            let partition = (place.topic_id, place.partition);
-            self.consumer.assign_at(&place.topic, place.topic_id, place.partition, offset);
-            if let Some(end) = self.ending.as_ref().and_then(|ending| ending.end_of(&place)) {
-                self.consumer.stop_at(&place.topic, place.partition, end);
+        for Start { topic_partition, offset, committed } in starts {
+            let partition = (topic_partition.topic_id, topic_partition.partition);
+            self.consumer.assign_at(
+                &topic_partition.topic,
+                topic_partition.topic_id,
+                topic_partition.partition,
+                offset,
+            );
+            if let Some(end) =
+                self.ending.as_ref().and_then(|ending| ending.end_of(&topic_partition))
+            {
+                self.consumer.stop_at(&topic_partition.topic, topic_partition.partition, end);
             }
             let mut state = self.shared.lock();
             state.commits.take_on(partition, committed.then_some(offset));
             if !committed && self.options.commit_interval_ms.is_some() {
                 // The start is committed, so that the next owner does not begin at a later end.
                 let leader_epoch = LeaderEpoch::NONE;
-                state
-                    .commits
-                    .mark(partition, Mark { topic: place.topic.clone(), offset, leader_epoch });
+                state.commits.mark(
+                    partition,
+                    Mark { topic: topic_partition.topic.clone(), offset, leader_epoch },
+                );
             }
             drop(state);
-            self.held.insert(partition, place.topic);
+            self.held.insert(partition, topic_partition.topic);
         }
         self.shared.member_woken.notify_one();
         self.shared.commits_woken.notify_one();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// A partition, with the offset to begin at.
 #[derive(Debug, Clone)]
 pub(super) struct Start {
-    pub(super) place: TopicIdPartition,
+    pub(super) topic_partition: TopicIdPartition,
     pub(super) offset: Offset,
     /// Whether the group had committed it.
     pub(super) committed: bool,
@@ -65,36 +65,37 @@ pub(super) async fn find(
     let found = offsets::fetch(&coordinator, Some(member), Some(&topic_partitions)).await?;
     let mut starts = Vec::new();
     let mut fresh: Vec<TopicIdPartition> = Vec::new();
-    for (place, committed) in found {
+    for (topic_partition, committed) in found {
         match committed {
             Ok(Some(committed)) => {
-                starts.push(Start { place, offset: committed.offset, committed: true });
+                starts.push(Start { topic_partition, offset: committed.offset, committed: true });
             }
-            Ok(None) => fresh.push(place),
+            Ok(None) => fresh.push(topic_partition),
             // The coordinator does not know the topic yet, or any more.
             Err(_) => {}
         }
     }
     let mut by_topic: BTreeMap<(Arc<str>, StartAt), Vec<TopicIdPartition>> = BTreeMap::new();
-    for place in fresh {
+    for topic_partition in fresh {
         let Some(reset) = manner.reset else {
             let group = &coordinator.group;
-            let topic = &place.topic;
+            let topic = &topic_partition.topic;
             return Err(Error::Settings(format!(
                 "group '{group}' has committed no offset of topic '{topic}', and no reset policy is set"
             )));
         };
-        let reset = reset_of(&place, reset, &manner.extent);
-        by_topic.entry((place.topic.clone(), reset)).or_default().push(place);
+        let reset = reset_of(&topic_partition, reset, &manner.extent);
+        by_topic.entry((topic_partition.topic.clone(), reset)).or_default().push(topic_partition);
     }
     for ((topic, reset), topic_partitions) in by_topic {
-        let numbers: Vec<i32> = topic_partitions.iter().map(|place| place.partition).collect();
+        let numbers: Vec<i32> =
+            topic_partitions.iter().map(|topic_partition| topic_partition.partition).collect();
         let offsets =
             crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, manner.isolation);
         let offsets = offsets.await?;
-        starts.extend(topic_partitions.into_iter().filter_map(|place| {
-            let offset = *offsets.get(&place.partition)?;
-            Some(Start { place, offset, committed: false })
+        starts.extend(topic_partitions.into_iter().filter_map(|topic_partition| {
+            let offset = *offsets.get(&topic_partition.partition)?;
+            Some(Start { topic_partition, offset, committed: false })
         }));
     }
     Ok(starts)
@@ -144,8 +145,8 @@ mod tests {
         let young = TopicId([2; 16]);
         let extent = Extent::new(BTreeMap::from([(old, 2)]));
         let begin = |topic_id, partition, reset| {
-            let place = TopicIdPartition { topic: Arc::from("t"), topic_id, partition };
-            reset_of(&place, reset, &extent)
+            let topic_partition = TopicIdPartition { topic: Arc::from("t"), topic_id, partition };
+            reset_of(&topic_partition, reset, &extent)
         };
         assert_eq!(begin(old, 1, StartAt::Latest), StartAt::Latest);
         assert_eq!(begin(old, 2, StartAt::Latest), StartAt::Earliest, "a partition was added");

@@ -89,7 +89,7 @@ impl Ledger {
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
         // Intents are read first, because a run saves its progress before it clears its intent.
         let running = self.committed(self.producer.is_some()).await?;
-        let kept = or_no_group(self.admin.share_partitions(&self.name, true).await)?;
+        let kept = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, Entry>::new();
         for ((_, partition), at) in running.into_iter().filter(|entry| entry.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();
@@ -162,7 +162,7 @@ impl Ledger {
         }
         let topic_partition = (self.topic.as_str(), partition);
         let start = done.next_open(Offset::ZERO);
-        self.admin.set_share_progress(&self.name, topic_partition, start, &done.later(), true).await
+        self.admin.share_state().set_progress(&self.name, topic_partition, start, &done.later(), true).await
     }
 
     /// Saves the progress after a partition is finished. Kafka stores only a start offset, so there
@@ -170,7 +170,7 @@ impl Ledger {
     pub(super) async fn conclude(&self, partition: i32, mut done: Done) -> Result<(), Error> {
         self.save(partition, &done).await?;
         if let Some(&[_, last]) = done.later().last()
-            && !self.admin.is_purlin().await?
+            && !self.admin.features().is_purlin().await?
         {
             done.add(Offset::ZERO..last);
             self.save(partition, &done).await?;

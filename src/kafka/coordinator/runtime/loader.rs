@@ -48,7 +48,7 @@ pub(crate) async fn load<M: Machine>(
     let mut next = partition.offsets()?.log_start;
     let mut was_replaced = false;
     while next < end {
-        let response = partition.read(ReadRequest {
+        let response = partition.reads().read(ReadRequest {
             offset: next,
             bytes_max: GROUP_LOAD_BYTES,
             at_least_one: true,
@@ -61,7 +61,7 @@ pub(crate) async fn load<M: Machine>(
             // Compaction has removed all remaining records.
             break;
         }
-        let batches = partition.load(response.records).await?;
+        let batches = partition.reads().load(response.records).await?;
         let replay = move || {
             let next = unpack(&batches, |entry| machine.replay(entry));
             (machine, next)

@@ -293,7 +293,8 @@ impl<M: Machine> Shard<M> {
         let now_ms = self.clock.monotonic_ms();
         match self
             .partition
-            .check_coordinator(self.epoch)
+            .in_epoch(self.epoch)
+            .check_coordinator()
             .map_err(|error| to_coordinator_error(&error))
         {
             Ok(()) => {
@@ -337,7 +338,7 @@ impl<M: Machine> Shard<M> {
         let reply = {
             // Markers take this lock too, so none can land between the check and the append.
             let mut state = self.lock();
-            self.partition.check_transaction(guard).map_err(|error| match error {
+            self.partition.transactions().check(guard).map_err(|error| match error {
                 partition::Error::Append(error) => TxnWriteError::Rejected(error),
                 other => TxnWriteError::Shard(to_coordinator_error(&other)),
             })?;
@@ -354,7 +355,8 @@ impl<M: Machine> Shard<M> {
     ) -> Result<Appended, partition::Error> {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return Err(partition::Error::NotLeader) };
-        let appended = self.partition.append_marker(marker, self.epoch, is_current)?;
+        let appended =
+            self.partition.transactions().append_marker(marker, self.epoch, is_current)?;
         serving.written = Some(appended);
         let entry = Entry::Marker { producer_id: marker.producer_id, commit: marker.commit };
         serving.machine.replay(entry).expect("invariant: a marker has nothing to decode");
@@ -436,7 +438,7 @@ impl<M: Machine> Shard<M> {
         let has_written = !output.records.is_empty();
         if has_written {
             let batch = pack(&output.records, self.clock.now(), guard.map(TxnGuard::producer));
-            match self.partition.append_as_coordinator(batch, self.epoch) {
+            match self.partition.in_epoch(self.epoch).append_as_coordinator(batch) {
                 Ok(appended) => serving.written = Some(appended),
                 Err(error) => {
                     let partition = self.partition.topic_partition();

@@ -71,7 +71,8 @@ impl<M: Machine> Runtime<M> {
         configs.extend(
             min_isr.map(|count| config(topic::MIN_INSYNC_REPLICAS.name, count.to_string())),
         );
-        let has_cordon = image.brokers().any(|broker| image.state().is_cordoned(broker.id));
+        let has_cordon =
+            image.brokers().any(|broker| image.state().broker_flags(broker.id).is_cordoned());
         let topic = NewTopic {
             name: M::TOPIC.to_owned(),
             id: TopicId(rng::id_bytes()),
@@ -129,7 +130,8 @@ impl<M: Machine> Runtime<M> {
 fn factor_possible(image: &Image, most: usize) -> i16 {
     // Draining and cordoned nodes do not count, because they are about to leave.
     let stays = |broker: &&Arc<Broker>| {
-        !image.state().is_draining(broker.id) && !image.state().is_cordoned(broker.id)
+        !image.state().broker_flags(broker.id).is_draining()
+            && !image.state().broker_flags(broker.id).is_cordoned()
     };
     let alive = image.brokers_alive().filter(stays).count();
     i16::try_from(alive.min(most).max(1)).unwrap_or(i16::MAX)

@@ -191,7 +191,7 @@ impl Markers {
             let shard = self.groups.loaded_shard(name.partition).await;
             shard.map_err(|_| partition::Error::NotLeader)?.append_marker(marker, &is_current)?
         } else {
-            partition.append_marker(marker, LeaderEpoch::NONE, &is_current)?
+            partition.transactions().append_marker(marker, LeaderEpoch::NONE, &is_current)?
         };
         partition
             .committed(&appended, Instant::now() + Duration::from_millis(MARKER_COMMIT_MS))

@@ -377,7 +377,7 @@ impl Writer {
         sequence: Option<Sequence>,
     ) -> Result<TxnGuard, purlin_replication::partition::Error> {
         let Producer { id, epoch } = self.producer;
-        partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
+        partition.transactions().guard((id, epoch), sequence, self.adds_partitions)
     }
 
     /// Fails if the verified write may be a delayed request of an earlier transaction.
@@ -388,7 +388,9 @@ impl Writer {
         repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
         let connection = self.connection.as_ref();
-        connection.map_or(Ok(()), |connection| partition.screen(guard, connection, repeats))
+        connection.map_or(Ok(()), |connection| {
+            partition.transactions().screen(guard, connection, repeats)
+        })
     }
 }
 

@@ -64,13 +64,13 @@ impl Extent {
     /// The extent of a partition, or `None` if this node does not lead it.
     fn of(node: &Handles, (topic, index): PartitionId) -> Option<Self> {
         let partition = node.table.by_id(topic, index)?;
-        let offsets = partition.led_offsets(LeaderEpoch::NONE).ok()?;
+        let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets().ok()?;
         let tier = node.metadata.image().topic_by_id(topic)?.bounds(index).pointer();
         Some(Self {
             start: offsets.log_start,
             last_stable: offsets.last_stable,
             end: offsets.high_watermark,
-            compacted: partition.compacted_offset().unwrap_or(Offset::ZERO),
+            compacted: partition.compaction().compacted_offset().unwrap_or(Offset::ZERO),
             bytes: partition
                 .inspect_log(|log| log.segments().live_bytes())
                 .max(tier.map_or(0, |pointer| pointer.bytes)),
@@ -226,7 +226,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
             isolation = Isolation::ReadUncommitted;
             continue;
         }
-        let batches = partition.load(read.records).await.ok()?;
+        let batches = partition.reads().load(read.records).await.ok()?;
         let mut aborted = read.aborted.unwrap_or_default();
         let requested = offset;
         for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
@@ -240,7 +240,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
         }
         if offset == requested {
             // Compaction has left nothing up to the end, or the records were deleted meanwhile.
-            let start = partition.led_offsets(LeaderEpoch::NONE).ok()?.log_start;
+            let start = partition.in_epoch(LeaderEpoch::NONE).offsets().ok()?.log_start;
             return (start <= offset).then_some(Next::Nothing);
         }
     }

@@ -71,7 +71,7 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
         spawn::blocking("scrub", move || {
             let mut throttle = Throttle::new(rate as f64);
             for partition in reconciler.table.all() {
-                if let Err(error) = partition.scrub(&mut |bytes| throttle.pass(bytes, &stopping)) {
+                if let Err(error) = partition.repairs().scrub(&mut |bytes| throttle.pass(bytes, &stopping)) {
                     purlin_base::error!(partition = %partition.topic_partition(), %error, "scrub failed");
                 }
             }
@@ -98,7 +98,9 @@ async fn repair(
         let stopping = shutdown.clone();
         spawn::blocking("repair", move || {
             for partition in partitions {
-                if partition.inspect_log(|log| log.needs_repair()) && !stopping.has_begun() {
+                if partition.inspect_log(|log| log.corrupt_ranges().needs_repair())
+                    && !stopping.has_begun()
+                {
                     repair_one(&reconciler, &metadata, &partition, &stopping);
                 }
             }
@@ -164,7 +166,7 @@ fn repair_one(
         }
         None
     };
-    if let Err(error) = partition.repair(&mut fetch) {
+    if let Err(error) = partition.repairs().repair(&mut fetch) {
         purlin_base::warn!(partition = %name, %error, "repair failed; it will be retried");
     }
 }

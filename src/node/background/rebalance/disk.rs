@@ -22,7 +22,7 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
             let local = Arc::clone(reconciler);
             if let Some(Some(disk)) =
                 spawn::blocking("disk usage", move || changed_usage(&local, &image)).await
-                && let Err(error) = metadata.report_disk(reconciler.node, disk).await
+                && let Err(error) = metadata.rebalance().report_disk(reconciler.node, disk).await
             {
                 purlin_base::debug!(%error, "cannot report the disk usage; retrying");
             }
@@ -52,7 +52,7 @@ fn changed_usage(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     };
     let threshold = REBALANCE_DISK_THRESHOLD_PERCENT.given(&configs);
     let mut disk = Disk::measured(state, node, used, available, threshold);
-    disk.is_news(state, node).then(|| {
+    disk.needs_report(state, node).then(|| {
         disk.log_bytes = *log_bytes;
         disk
     })

@@ -8,7 +8,7 @@ use purlin_base::metrics::Page;
 use purlin_metadata::state::rebalance;
 
 pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
-    let HealingStatus { down, disks, .. } = metadata.healing_status();
+    let HealingStatus { down, disks, .. } = metadata.rebalance().healing_status();
     let mut all = Vec::new();
     let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
     // The status is a step behind, and nodes that have just returned must not degrade the cluster.
@@ -70,11 +70,11 @@ pub(crate) fn rack_findings(metadata: &purlin_metadata::Handle, vitals: &Vitals)
     // During a change of voters, the list has both the old voters and the new, so it is not used.
     let voters = if status.voters_change { Vec::new() } else { status.voters };
     let image = metadata.image();
-    rebalance::rack_findings(image.state(), &voters, &metadata.healing_status())
+    rebalance::rack_findings(image.state(), &voters, &metadata.rebalance().healing_status())
 }
 
 pub(crate) fn metrics(out: &mut Page, metadata: &purlin_metadata::Handle) {
-    let HealingStatus { maintenance, down, disks, .. } = metadata.healing_status();
+    let HealingStatus { maintenance, down, disks, .. } = metadata.rebalance().healing_status();
     let help = "Brokers of the cluster that are marked for maintenance.";
     out.gauge("purlin_brokers_maintenance", help, maintenance.len());
     let states = [

@@ -61,7 +61,7 @@ pub(super) fn join_cluster(
     let membership = start_metadata(startup)?;
     let audience = broker::METADATA_COLD_START_QUORUM.get(&startup.config.broker);
     membership.metadata.configure_cold_start(&audience);
-    if membership.metadata.is_paused()
+    if membership.metadata.migration().is_paused()
         && matches!(migrate(startup, &membership, rpc)?, Outcome::Interrupted)
     {
         return Ok(None);

@@ -99,7 +99,7 @@ impl Migration<'_> {
         let mut reminded = None;
         loop {
             // The order matters: read after that check, the applied version is the cluster's.
-            let has_whole_log = self.metadata.leads_with_whole_log().await;
+            let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
             let applied = self.applied();
             let own = Facts { applied, has_whole_log, ..Facts::of_directory(recorded, logged) };
             let mut requested = addresses.clone();
@@ -139,7 +139,7 @@ impl Migration<'_> {
         for kept in kept_values(self.metadata.image().state()) {
             purlin_base::info!("the migration stores {kept}");
         }
-        if let Err(error) = self.metadata.migrate().await {
+        if let Err(error) = self.metadata.migration().migrate().await {
             purlin_base::warn!(%error, "the migration is not committed yet; trying again");
         }
     }
@@ -213,7 +213,7 @@ impl Migration<'_> {
         if let Err(error) = self.metadata.take_snapshot().await {
             purlin_base::warn!(%error, "no snapshot of the migrated metadata was taken");
         }
-        self.metadata.resume();
+        self.metadata.migration().resume();
         purlin_base::info!(%version, "the directory is migrated; starting the broker");
         Ok(())
     }

@@ -6,7 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use purlin_base::types::NodeId;
 use purlin_http::{Error, Params};
-use purlin_metadata::state::stop_cost::{Question, StopCheckResponse, Target};
+use purlin_metadata::state::stop_cost::{StopCheckRequest, StopCheckResponse, Target};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,7 @@ pub(super) async fn respond(
         let response = match probes.sources.get() {
             Some(sources) => {
                 let own = || Target::Nodes(vec![sources.broker.node_id()]);
-                let question = Question::new(query.target.clone().unwrap_or_else(own));
+                let question = StopCheckRequest::new(query.target.clone().unwrap_or_else(own));
                 sources.handles.metadata.stop_check(question).await
             }
             None => StopCheckResponse::Unknown(probes.stage.to_owned()),

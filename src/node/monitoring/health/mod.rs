@@ -30,7 +30,7 @@ use purlin_broker::delivery::Delivery;
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::{CommittedAt, Reporter};
 use purlin_metadata::state::configs::voters;
-use purlin_metadata::state::{State, features, migration};
+use purlin_metadata::state::{features, migration};
 use readiness::Readiness;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,13 +68,15 @@ impl Health {
         all.extend(links::findings(&self.links, broker, metadata));
         let diverged = metadata.image().state().diverged_nodes();
         if !diverged.is_empty() {
-            all.push(codes::HISTORY_FORKED.finding(State::divergence_advice(&diverged)));
+            all.push(
+                codes::HISTORY_FORKED.finding(purlin_metadata::state::divergence_advice(&diverged)),
+            );
         }
         if vitals.is_serving() {
             all.extend(expiry::findings(&**reconciler, &metadata.image(), &self.clock));
             all.extend(audit::findings(&self.auditor));
             let node = reconciler.node;
-            all.extend(metadata.image().state().is_cordoned(node).then(|| {
+            all.extend(metadata.image().state().broker_flags(node).is_cordoned().then(|| {
             codes::NODE_CORDONED.finding(format!(
                 "it is cordoned, so a topic that needs a replica here cannot be created; to end that, \
                  run `purlin cluster config unset cordoned.log.dirs --node {node}`"
@@ -169,7 +171,7 @@ impl Reporter for Health {
         Box::pin(async move { self.lags.ages_ms(&self.handles, &offsets).await })
     }
 
-    fn mirror(
+    fn extension_command(
         &self,
         session: Arc<purlin_security::access::Session>,
         request: &[u8],

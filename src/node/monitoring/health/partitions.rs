@@ -37,7 +37,7 @@ pub(super) fn stalls(
     // An isolated node may have been replaced as their leader.
     let all = reconciler.table.active().into_iter();
     for partition in all.take_while(|_| !metadata.is_isolated()) {
-        let Some(stall) = partition.stall(WRITE_WAIT_MS_MAX) else { continue };
+        let Some(stall) = partition.health().stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();
         let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();
         items.push(format!("{name} ({} s, for {})", stall.waited_ms / 1000, nodes.join(" and ")));

@@ -72,7 +72,7 @@ pub(super) fn findings(
         );
         codes::SHARE_PARTITIONS_EXHAUSTED.finding(message)
     });
-    let crowded = delivery.is_crowded().then(|| {
+    let crowded = delivery.is_near_queue_limit().then(|| {
         let message = "it leads so many share-partitions that each user may open only 1,000 more; \
                        delete unused share groups";
         codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message)
@@ -101,7 +101,7 @@ fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Opt
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
         let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.trim().is_empty())?;
-        let is_writable = image.state().mirror_refusal(topic.trim()).is_none();
+        let is_writable = image.state().read_only_reason(topic.trim()).is_none();
         let author = configs.get(DEAD_LETTER_AUTHOR).map(String::as_str);
         (is_writable && lacks_author(author, image.state().metadata_version()))
             .then(|| format!("{group} to {topic:?}"))

@@ -10,7 +10,7 @@ pub(super) fn findings(reconciler: &Reconciler, coordinators: &Coordinators) -> 
     let mut hanging = Vec::new();
     for partition in reconciler.table.all() {
         let name = partition.topic_partition();
-        for (producer, first) in partition.transactions_older_than(age_ms) {
+        for (producer, first) in partition.transactions().older_than(age_ms) {
             hanging.push(format!("{name} from offset {first} (producer {producer})"));
         }
     }

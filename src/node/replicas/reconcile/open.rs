@@ -134,7 +134,7 @@ impl<F: Fetchers> Reconciler<F> {
     fn restore_watermarks(&self) {
         for ((topic_id, index), watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
             if let Some(partition) = self.table.by_id(topic_id, index) {
-                partition.restore_watermark(watermark);
+                partition.checkpoints().restore_watermark(watermark);
             }
         }
     }
@@ -183,9 +183,11 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn release_unused(&self) {
         let all = self.table.all();
         if self.shared.count_unused(
-            all.iter().map(|partition| partition.inspect_log(|log| log.unused_bytes())).sum(),
+            all.iter()
+                .map(|partition| partition.inspect_log(|log| log.segments().unused_bytes()))
+                .sum(),
         ) {
-            all.iter().for_each(|partition| partition.holdings().release_unused());
+            all.iter().for_each(|partition| partition.reclaim().release_unused());
         }
     }
 
@@ -198,7 +200,8 @@ impl<F: Fetchers> Reconciler<F> {
                 && matches!(self.disk.exists(&self.logs_dir.join(name.to_string())), Ok(false))
         };
         let has_peers = || image.partition(name).is_some_and(|decided| decided.replicas.len() > 1);
-        partition.can_reopen() || (partition.failure().is_some() && has_peers() && is_gone())
+        partition.health().can_reopen()
+            || (partition.failure().is_some() && has_peers() && is_gone())
     }
 
     /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
@@ -320,7 +323,7 @@ impl<F: Fetchers> Reconciler<F> {
             self.controller_requests.evidence.suspect((topic.id, name.partition));
         }
         if let Some(compacted) = known.compacted {
-            partition.restore_compacted_offset(compacted);
+            partition.compaction().restore_compacted_offset(compacted);
         }
         if report.lost_flushed || report.corrupt_from.is_some() {
             purlin_base::error!(

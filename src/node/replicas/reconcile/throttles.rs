@@ -58,7 +58,7 @@ impl Throttles {
         let given = |(configs, origin)| Some(rate(RATE.given(&Only(configs))?, origin));
         let set = candidates.into_iter().find_map(given).unwrap_or(default);
         let rebalance =
-            image.state().rebalance_throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
+            image.state().rebalancing().throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
         let moves = throttled_moves(image, node);
         let Some(partitions) = listed_partitions(image, node) else {
             return Self { general: rebalance.unwrap_or(set), listed: None, moves };

@@ -41,7 +41,7 @@ impl WatermarkFile {
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
             let partition_id = (partition.topic_id(), partition.topic_partition().partition);
-            let current = partition.watermark();
+            let current = partition.checkpoints().watermark();
             let known = match current {
                 Some(watermark) => rows.insert(partition_id, watermark),
                 None => rows.remove(&partition_id),

@@ -113,13 +113,13 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
 /// The controller's ACLs and memberships, and whether it applies groups.
 async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
     let mut rules = Rules::default();
-    for acl in admin.acls(&AclFilter::default()).await? {
+    for acl in admin.acls().list(&AclFilter::default()).await? {
         rules.apply(Change::AddAcl(acl));
     }
     if !rules.acls().has_groups() {
         return Ok((rules, false));
     }
-    let stored = admin.memberships().await?;
+    let stored = admin.users().memberships().await?;
     warn_unless_enforced(stored.as_ref());
     let stored = stored.unwrap_or_default();
     for membership in stored.memberships {

@@ -109,7 +109,7 @@ fn print(output: &Output, verb: Option<&str>, acls: &[Acl]) -> Result<(), Failur
 }
 
 async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Failure> {
-    let mut acls = admin.acls(&AclFilter::default()).await?;
+    let mut acls = admin.acls().list(&AclFilter::default()).await?;
     acls.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
     Ok(acls)
 }
@@ -131,7 +131,7 @@ fn warn_of_groups_as_users(users: &[Principal]) {
 /// ignored, since only the warning depends on it.
 async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
     if acls.iter().any(|acl| acl.group().is_some())
-        && let Ok(stored) = admin.memberships().await
+        && let Ok(stored) = admin.users().memberships().await
     {
         warn_unless_enforced(stored.as_ref());
     }
@@ -139,7 +139,7 @@ async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
 
 /// Warns that a user whose ACLs are removed still has the rights of its groups.
 async fn warn_of_memberships(admin: &Admin, users: &[Principal]) {
-    let stored = admin.memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
+    let stored = admin.users().memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
     if stored.is_some_and(|stored| {
         users.iter().any(|user| stored.groups_of(user.name()).next().is_some())
     }) {
@@ -158,9 +158,9 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
         .map(|acl| acl.principal.clone())
         .filter(|first| acls.iter().all(|acl| acl.principal == *first));
     let before =
-        admin.acls(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
+        admin.acls().list(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
     state_risk(&acls, Permission::Deny, risks::ADD_DENY);
-    admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    admin.acls().create(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
     warn_of_idle_acls(&admin, &acls).await;
     let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
         0 => "added".to_owned(),
@@ -197,7 +197,7 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     state_risk(&acls, Permission::Allow, risks::REMOVE_ALLOW);
     state_risk(&acls, Permission::Deny, risks::REMOVE_DENY);
     args.confirm.ask(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
-    admin.delete_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    admin.acls().delete(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
     print(&args.cluster.output, Some("removed"), &acls)
 }
 

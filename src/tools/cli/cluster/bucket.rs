@@ -70,7 +70,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
 }
 
 async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<Effects, Failure> {
-    let effects = admin.resolve_bucket(choice, is_dry_run).await;
+    let effects = admin.operations().resolve_bucket(choice, is_dry_run).await;
     let effects = effects.map_err(|error| Failure::of_change(error, "purlin cluster health"))?;
     effects.ok_or_else(|| {
         Failure::new("the broker does not know this command", "purlin cluster upgrade status")

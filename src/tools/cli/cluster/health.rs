@@ -61,7 +61,7 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
 pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), Failure> {
     let admin = Admin::new(Arc::clone(cluster));
     let (health, found) =
-        tokio::join!(admin.health(), foreign_addresses::find(cluster, FOREIGN_CHECK_WAIT));
+        tokio::join!(admin.health().assess(), foreign_addresses::find(cluster, FOREIGN_CHECK_WAIT));
     let mut health = health?;
     let Some(found) = found else {
         let next = next_steps(&health);

@@ -61,7 +61,7 @@ pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
     let output = &args.cluster.output;
     let undecided = |error| Failure::of_change(error, STATUS);
     if args.dry_run {
-        return output.one(&admin.rebalance_preview().await?, preview_text);
+        return output.one(&admin.rebalancer().preview().await?, preview_text);
     }
     if let Some(switch) = args.auto {
         let value = (switch == Switch::On).to_string();
@@ -69,14 +69,14 @@ pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
         admin.alter_configs(&Resource::Broker(None), &set, false).await.map_err(undecided)?;
     }
     if args.status || args.auto.is_some() {
-        return output.one(&admin.rebalance_status().await?, status_text);
+        return output.one(&admin.rebalancer().status().await?, status_text);
     }
     if args.cancel {
-        let status = admin.rebalance(&Order::Cancel).await.map_err(undecided)?;
+        let status = admin.rebalancer().submit(&Order::Cancel).await.map_err(undecided)?;
         return output.one(&status, status_text);
     }
     let start = Order::Start { throttle: args.throttle };
-    let status = admin.rebalance(&start).await.map_err(undecided)?;
+    let status = admin.rebalancer().submit(&start).await.map_err(undecided)?;
     if args.no_wait {
         return output.one(&status, |status| {
             Ok(format!("rebalance {} is running; to follow it: {STATUS}\n", status.run))
@@ -95,7 +95,7 @@ async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
     while status.state == Phase::Running {
         reporter.show(&progress(&status), Some(status.remaining.bytes));
         tokio::time::sleep(LOOK_EVERY).await;
-        match admin.rebalance_status().await {
+        match admin.rebalancer().status().await {
             // A broker with older metadata may not know of this run yet.
             Ok(found) if found.run >= status.run => (status, responded) = (found, Instant::now()),
             Err(error) if !error.is_retriable() || responded.elapsed() > UNREACHABLE_MAX => {
@@ -115,7 +115,7 @@ async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Fa
         /// What another rebalance would still change.
         left: Option<Preview>,
     }
-    let outcome = Outcome { status, left: admin.rebalance_preview().await.ok() };
+    let outcome = Outcome { status, left: admin.rebalancer().preview().await.ok() };
     output.one(&outcome, |Outcome { status, left }| {
         let mut text = format!("{}\n", headline(status));
         if let Some(left) = left {

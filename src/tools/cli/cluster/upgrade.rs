@@ -68,7 +68,7 @@ pub(super) async fn run(command: UpgradeCommand) -> Result<(), Failure> {
 
 async fn status(admin: &Admin) -> Result<Status, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
-    let reports = admin.reports(&brokers).await;
+    let reports = admin.nodes().reports(&brokers).await;
     if reports.is_empty() {
         return Err(Failure::new("no node responds at its advertised address", "purlin node list"));
     }
@@ -111,7 +111,7 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let text = if target == current {
         format!("the cluster is at metadata version {current} already\n")
     } else {
-        admin.finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS))?;
+        admin.features().finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS))?;
         if args.dry_run {
             let kept = listed("finalising would store", &status.kept);
             format!("every node supports metadata version {target}; nothing was changed\n{kept}")

@@ -49,7 +49,7 @@ struct Row {
 
 pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let targets = admin.verify_targets(args.topic.as_deref()).await?;
+    let targets = admin.audits().targets(args.topic.as_deref()).await?;
     if let Some(topic) = args.topic.as_deref().filter(|_| targets.is_empty()) {
         // For an unknown topic, this lookup fails with an error that suggests a similar name.
         admin.topic(topic).await?;
@@ -91,7 +91,7 @@ async fn verify_all(
             let read = total_bytes.get();
             line.show(&format!("verified {} of {all}, {}", done.get(), bytes_for_people(read)));
         };
-        let outcome = admin.verify(&target, max_rate, tier, &progress).await?;
+        let outcome = admin.audits().verify(&target, max_rate, tier, &progress).await?;
         done.set(done.get() + 1);
         progress(outcome.bytes);
         Ok::<_, Error>(Row { topic: target.topic, partition: target.partition, outcome })

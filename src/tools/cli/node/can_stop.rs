@@ -10,7 +10,7 @@ use purlin_base::types::NodeId;
 use purlin_base::types::text::{printable, shell_word};
 use purlin_client_core::{Admin, Error};
 use purlin_metadata::state::stop_cost::{
-    Absence, Question, StopCheckResponse, StopCost, StopDecision, Target,
+    Absence, StopCheckRequest, StopCheckResponse, StopCost, StopDecision, Target,
 };
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
@@ -55,7 +55,7 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
         let decision = response.decision(args.allow_unavoidable).ok()?;
         decision.reasons.first().filter(|_| decision.waiting_helps).cloned()
     };
-    let response = poll(&admin, &Question::new(target.clone()), timeout, &obstacle).await?;
+    let response = poll(&admin, &StopCheckRequest::new(target.clone()), timeout, &obstacle).await?;
     let decision = response.decision(args.allow_unavoidable).map_err(Failure::Usage)?;
     let shown = args.cluster.output.one(&decision, |decision| Ok(text(&target, decision)));
     if decision.can_stop {
@@ -126,8 +126,11 @@ fn steps(cost: &StopCost) -> String {
 }
 
 /// Runs the stop check once. If the node does not support it, the command computes the result.
-pub(super) async fn query(admin: &Admin, question: &Question) -> Result<StopCheckResponse, Error> {
-    let Some(json) = admin.stop_check(question).await? else {
+pub(super) async fn query(
+    admin: &Admin,
+    question: &StopCheckRequest,
+) -> Result<StopCheckResponse, Error> {
+    let Some(json) = admin.nodes().stop_check(question).await? else {
         return older::response(admin, question).await;
     };
     Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
@@ -140,7 +143,7 @@ pub(super) async fn query(admin: &Admin, question: &Question) -> Result<StopChec
 /// Polls until the response has no `obstacle` that is worth waiting for, or `timeout` ends.
 async fn poll(
     admin: &Admin,
-    question: &Question,
+    question: &StopCheckRequest,
     timeout: Duration,
     obstacle: &dyn Fn(&StopCheckResponse) -> Option<String>,
 ) -> Result<StopCheckResponse, Error> {

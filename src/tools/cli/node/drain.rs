@@ -66,7 +66,7 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
     }
     args.cluster.output.one(&result, |_| Ok(String::new()))?;
     let layout = layout(&admin).await?;
-    let healing = admin.healing().await;
+    let healing = admin.health().healing().await;
     Err(Failure::new(
         format!(
             "node {node} goes on leading {}, which no other replica can take over: {}",

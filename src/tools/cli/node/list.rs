@@ -62,7 +62,7 @@ pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());
-    let (quorum, healing) = tokio::join!(quorum, admin.healing());
+    let (quorum, healing) = tokio::join!(quorum, admin.health().healing());
     let quorum = quorum.ok().and_then(Result::ok);
     // The quorum's leader is preferred, because Apache Kafka names any live broker as the
     // controller.
@@ -118,7 +118,7 @@ async fn row(
         if broker.fenced { None } else { tokio::time::timeout(REPORT_TIMEOUT, about).await.ok() }
     };
     let (reported, mut reports) =
-        tokio::join!(reported, admin.reports(std::slice::from_ref(broker)));
+        tokio::join!(reported, admin.nodes().reports(std::slice::from_ref(broker)));
     let (configs, usage) = reported.unwrap_or_default();
     let reachable = reports.contains_key(&broker.id);
     let findings =

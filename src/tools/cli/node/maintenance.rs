@@ -39,7 +39,7 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
     }
     let guard = Guard::from(args.force);
     guard.require(&admin, &[node]).await?;
-    let was_marked = admin.healing().await.maintenance.contains(&node);
+    let was_marked = admin.health().healing().await.maintenance.contains(&node);
     drain::mark(&admin, node, MAINTENANCE.name).await?;
     if !was_marked && let Some(refusal) = guard.concurrent_maintenance(&admin, node).await {
         drain::unmark(&admin, node, MAINTENANCE.name).await?;

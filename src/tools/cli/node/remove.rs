@@ -270,7 +270,7 @@ async fn require_describe(admin: &Admin) -> Result<(), Failure> {
 async fn reports(admin: &Admin) -> Result<Vec<Report>, Failure> {
     let mut brokers = admin.describe_cluster().await?.brokers;
     brokers.retain(|broker| !broker.fenced);
-    Ok(admin.reports(&brokers).await.into_values().flatten().collect())
+    Ok(admin.nodes().reports(&brokers).await.into_values().flatten().collect())
 }
 
 /// Fails if the quorum is lost, as it is when the stopped node was the only voter of two nodes.
@@ -355,7 +355,7 @@ async fn plan(
     so_far: &str,
 ) -> Result<Plan, Failure> {
     let layout = layout(admin).await?;
-    let healing = admin.healing().await;
+    let healing = admin.health().healing().await;
     let topics = admin.all_topics().await?.topics;
     let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);
     let moves =

@@ -57,7 +57,7 @@ fn unsupported() -> Failure {
 
 pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
     let request = Request::Token { lifetime_s: args.ttl.unwrap_or(TOKEN_LIFETIME_S) };
-    let response = args.cluster.admin().await?.trust("creating a token", request).await?;
+    let response = args.cluster.admin().await?.operations().trust("creating a token", request).await?;
     let Some(Response::Token(issued)) = response else { return Err(unsupported()) };
     args.cluster.output.one(&issued, |issued| Ok(format!("{}\n", issued.token)))?;
     if args.cluster.output.format == Format::Table && std::io::stdout().is_terminal() {
@@ -78,7 +78,7 @@ pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
             ("rotating the CA", request, false, cluster)
         }
     };
-    let response = cluster.admin().await?.trust(what, request).await?;
+    let response = cluster.admin().await?.operations().trust(what, request).await?;
     let Some(Response::Authorities(found)) = response else { return Err(unsupported()) };
     cluster.output.one(&found, |authorities| {
         if only_pem { Ok(authorities.pem.clone()) } else { describe(authorities) }

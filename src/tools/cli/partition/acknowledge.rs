@@ -41,7 +41,7 @@ pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
     let chosen = (!args.all).then_some(selection::resolve(&admin, &args.topics).await?);
     let mut cleared = BTreeSet::new();
     for node in cluster.snapshot().brokers.keys() {
-        cleared.extend(admin.acknowledge_loss(*node, chosen.clone()).await?);
+        cleared.extend(admin.audits().acknowledge_loss(*node, chosen.clone()).await?);
     }
     let rows: Vec<_> =
         cleared.into_iter().map(|(topic, partition)| Row { topic, partition }).collect();

@@ -47,7 +47,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
         args.confirm.ask("Continue?")?;
     }
     let chosen = (!args.all).then_some(&chosen);
-    let outcomes = admin.elect_leaders(chosen, args.unclean, "electing leaders").await;
+    let outcomes = admin.replicas().elect_leaders(chosen, args.unclean, "electing leaders").await;
     let outcomes =
         outcomes.map_err(|error| Failure::of_change(error, "purlin topic describe TOPIC"))?;
     let mut rows = Vec::new();

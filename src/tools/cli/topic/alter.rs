@@ -125,7 +125,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     }
     if args.pin || args.unpin {
         let order = Order::Pin { topic: topic.clone(), pinned: args.pin };
-        admin.rebalance(&order).await.map_err(|error| Failure::of_change(error, &look))?;
+        admin.rebalancer().submit(&order).await.map_err(|error| Failure::of_change(error, &look))?;
     }
     altered.reassigned = replicate(&admin, Some(topic), &args).await?;
     args.cluster.output.done(&altered, &format!("topic '{topic}' is altered"))
@@ -139,11 +139,11 @@ async fn replicate(
 ) -> Result<usize, Failure> {
     let Some(wanted) = args.replication_factor else { return Ok(0) };
     let what = format!("raising or lowering to {wanted} replicas");
-    if admin.metadata_version().await?.supports(Feature::GrowingReplication) {
+    if admin.features().metadata_version().await?.supports(Feature::GrowingReplication) {
         // The plan is checked first, so that a refused factor does not stop the topic's factor from
         // growing as nodes join.
         plan(admin, topic, wanted).await?;
-        let kept = admin.rebalance(&Order::KeepFactor { topic: topic.cloned() }).await;
+        let kept = admin.rebalancer().submit(&Order::KeepFactor { topic: topic.cloned() }).await;
         kept.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
     }
     let mut changed = std::collections::BTreeSet::new();
@@ -176,9 +176,9 @@ async fn plan(
     topic: Option<&String>,
     factor: i16,
 ) -> Result<(Vec<Reassignment>, bool), Failure> {
-    let before = admin.rebalance_status().await.ok();
+    let before = admin.rebalancer().status().await.ok();
     let mut layout = layout(admin).await?;
-    let after = admin.rebalance_status().await.ok();
+    let after = admin.rebalancer().status().await.ok();
     let weights = after.as_ref().map(|after| after.healing.weights.clone()).unwrap_or_default();
     let raced = before
         .zip(after)

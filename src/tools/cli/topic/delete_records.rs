@@ -84,7 +84,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
-            let delete = async |keeps| admin.delete_saved_records(&topic, &offsets, keeps).await;
+            let delete = async |keeps| admin.deletions().delete_saved_records(&topic, &offsets, keeps).await;
             super::delete_saved(&args.confirm, assessment, delete).await
         };
         for (partition, outcome) in outcomes {
@@ -155,7 +155,7 @@ async fn lookup_failure(admin: &Admin, error: Error) -> Failure {
     if !error.is_retriable() {
         return error.into();
     }
-    if admin.health().await.is_ok_and(|health| health.controller.is_none()) {
+    if admin.health().assess().await.is_ok_and(|health| health.controller.is_none()) {
         return no_quorum();
     }
     Failure::new(format!("no records were deleted: {error}"), "purlin cluster health")

@@ -112,7 +112,7 @@ async fn partition_rows(
     let mut tiers: BTreeMap<i32, TierUsage> = BTreeMap::new();
     for node in cluster.snapshot().brokers.keys() {
         // Sizes are optional, so a broker that does not report them only leaves its cells empty.
-        for (partition, bytes, usage) in admin.topic_usage(*node, topic).await.unwrap_or_default() {
+        for (partition, bytes, usage) in admin.replicas().topic_usage(*node, topic).await.unwrap_or_default() {
             *sizes.entry((partition, node.0)).or_default() += bytes;
             if let Some(usage) = usage {
                 tiers.entry(partition).or_default().merge(usage);
@@ -122,8 +122,8 @@ async fn partition_rows(
     // A broker that does not support these requests leaves their columns empty.
     let states = admin.partitions(&topic.name).await.unwrap_or_default();
     let moving = admin.moving().await.unwrap_or_default();
-    let soft_pins = admin.soft_pins(&topic.name).await.unwrap_or_default();
-    let pins = admin.pins(&topic.name).await.unwrap_or_default();
+    let soft_pins = admin.rebalancer().soft_pins(&topic.name).await.unwrap_or_default();
+    let pins = admin.rebalancer().pins(&topic.name).await.unwrap_or_default();
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let row = |(number, partition): (usize, &PartitionInfo)| {
         let index = number as i32;

@@ -241,7 +241,7 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
 /// A topic's configs, plus the defaults of those that Purlin lists only where they are set.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
-    if admin.is_purlin().await? {
+    if admin.features().is_purlin().await? {
         let own = purlin_settings::TOPIC
             .iter()
             .filter(|definition| definition.listed == Listed::WhereSet);
@@ -301,7 +301,7 @@ impl TopicRow {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let (snapshot, moves) = admin.topics_and_moves().await?;
+    let (snapshot, moves) = admin.replicas().topics_and_moves().await?;
     let rows: Vec<TopicRow> = snapshot
         .topics
         .values()
@@ -399,7 +399,7 @@ async fn delete_one(
     assessment: &Assessment,
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
-    let delete = async |keeps| admin.delete_saved_topic(name, keeps).await;
+    let delete = async |keeps| admin.deletions().delete_saved_topic(name, keeps).await;
     match delete_saved(&args.confirm, assessment, delete).await {
         Ok(()) => Ok(true),
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {

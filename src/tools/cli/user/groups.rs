@@ -75,7 +75,7 @@ fn member_name(text: &str) -> Result<String, String> {
     check_member_name(name).map(|()| name.to_owned())
 }
 
-/// Warns if the cluster does not enforce ACLs for groups. `stored` is from [`Admin::memberships`].
+/// Warns if the cluster does not enforce ACLs for groups. `stored` is from `Users::memberships`.
 pub(crate) fn warn_unless_enforced(stored: Option<&MembershipList>) {
     match stored {
         Some(list) if list.is_enforced => {}
@@ -97,7 +97,7 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
 }
 
 async fn stored(admin: &Admin) -> Result<MembershipList, Failure> {
-    admin.memberships().await?.ok_or_else(|| {
+    admin.users().memberships().await?.ok_or_else(|| {
         let next = "upgrade every node, then run purlin cluster upgrade finalize";
         Failure::new("this cluster cannot store the memberships of groups", next)
     })
@@ -126,7 +126,7 @@ async fn add(args: MemberArgs) -> Result<(), Failure> {
         warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
     }
     confirm::state(risks::ADD_MEMBER);
-    admin.add_memberships(&wanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    admin.users().add_memberships(&wanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
     warn_unless_enforced(Some(&before));
     let verb =
         match wanted.iter().filter(|one| before.memberships.binary_search(one).is_ok()).count() {
@@ -155,7 +155,7 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
         return Err(Failure::new(cause, LOOK));
     }
     confirm::state(risks::REMOVE_MEMBER);
-    admin.remove_memberships(&unwanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    admin.users().remove_memberships(&unwanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
     args.print("removed", &unwanted)
 }
 

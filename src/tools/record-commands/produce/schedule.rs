@@ -57,13 +57,13 @@ impl Schedule {
         if wait_ms < 0 && self.at.is_some() {
             warn("--at is in the past, so the records are due at once");
         }
-        if wait_ms > 0 && !admin.is_purlin().await? {
+        if wait_ms > 0 && !admin.features().is_purlin().await? {
             return Err(Failure::new(
                 "only Purlin delays records, and this cluster would deliver them at once",
                 format!("leave out the delay; to only set its header, use -H {DELIVER_AT}=TIME"),
             ));
         }
-        if wait_ms > 0 && !admin.metadata_version().await?.supports(Feature::DelaysByDefault) {
+        if wait_ms > 0 && !admin.features().metadata_version().await?.supports(Feature::DelaysByDefault) {
             warn(&format!(
                 "until its upgrade is finalised, this cluster may deliver these records at once \
                  unless their share group has {}=true",

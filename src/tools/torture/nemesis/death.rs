@@ -108,7 +108,7 @@ impl Testbed {
         let Ok(topics) = admin.all_topics().await else { return };
         for topic in topics.topics.keys() {
             // A topic may have been deleted meanwhile.
-            let _ = admin.rebalance(&Order::Pin { topic: topic.clone(), pinned: false }).await;
+            let _ = admin.rebalancer().submit(&Order::Pin { topic: topic.clone(), pinned: false }).await;
         }
     }
 

@@ -265,7 +265,7 @@ pub(super) async fn send_request(
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
-    requests::produce(topic, id, partition, batch, CLIENT_TIMEOUT_MS as i32)
+    purlin_client_core::writer::single_partition_request(topic, id, partition, batch, CLIENT_TIMEOUT_MS as i32)
 }
 
 /// The error code and the base offset in the response to a [`request`].

@@ -18,9 +18,8 @@ use purlin_base::protocol::records::{BatchIter, decode_records};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use purlin_client_core::connection::Connection;
 use purlin_client_core::consumer::Isolation;
-use purlin_client_core::{
-    Address, Cluster, Consumer, ConsumerOptions, Error, Producer, StartAt, requests,
-};
+use purlin_client_core::reader;
+use purlin_client_core::{Address, Cluster, Consumer, ConsumerOptions, Error, Producer, StartAt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -312,10 +311,10 @@ async fn fetch(
     offset: LogOffset,
 ) -> Result<PartitionData, Error> {
     let (topic, partition) = world.topic_partition(key);
-    let row = requests::fetch_row(partition, LeaderEpoch::NONE, Offset(offset), 1 << 20);
-    let request = requests::fetch([(&*topic, TopicId::ZERO, row)], 0, 0, 1 << 20);
+    let row = reader::fetch_row(partition, LeaderEpoch::NONE, Offset(offset), 1 << 20);
+    let request = reader::fetch_request([(&*topic, TopicId::ZERO, row)], 0, 0, 1 << 20);
     let limit = Duration::from_millis(CLIENT_TIMEOUT_MS);
-    let response = connection.call_within(&request, limit, requests::FETCH_BY_NAME).await?;
+    let response = connection.call_within(&request, limit, reader::FETCH_BY_NAME).await?;
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     data.ok_or_else(|| Error::refused("a fetch", response.error_code, None))
 }

@@ -96,7 +96,7 @@ impl World {
         }
         let admin = Admin::new(cluster);
         if world.load.has_unchosen_factor {
-            let version = admin.metadata_version().await?;
+            let version = admin.features().metadata_version().await?;
             world.load.has_unchosen_factor = version.supports(Feature::GrowingReplication);
         }
         if let Err(error) = world.create_topics(&admin).await {

@@ -15,7 +15,7 @@ use purlin_base::protocol::messages::offset_fetch::OffsetFetchRequest;
 use purlin_base::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest as TopologyUpdate;
 use purlin_base::protocol::{ApiKey, Request, Str};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
-use purlin_metadata::state::stop_cost::{Question, Target};
+use purlin_metadata::state::stop_cost::{StopCheckRequest, Target};
 
 /// How many items a request names whose response only repeats them.
 const ITEMS: usize = 100;
@@ -264,7 +264,7 @@ impl Stored {
                     request.unknown_tagged_fields.push(tag, json);
                     newest(&request)
                 };
-                let stop = Question::new(Target::Nodes(vec![self.node_id]));
+                let stop = StopCheckRequest::new(Target::Nodes(vec![self.node_id]));
                 return vec![
                     command(REPORT_TAG, Bytes::new()),
                     command(

@@ -7,7 +7,7 @@ mod checker;
 
 use super::deletions::delete_within;
 use super::s3::Action;
-use super::site::{EARLIEST, TIERED_TOPIC, TieredCluster, is_put};
+use super::tiered_cluster::{EARLIEST, TIERED_TOPIC, TieredCluster, is_put};
 use super::undo::{SNAPSHOTS_UNSET, TIER_OFF};
 use crate::audit::{self, Transactional};
 use crate::common::now_ms;

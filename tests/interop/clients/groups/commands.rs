@@ -1,8 +1,8 @@
 //! `kafka-consumer-groups`, `kafka-console-consumer --group`, and the console consumer's formatters
 //! for `__consumer_offsets`, on groups of both protocols.
 
+use super::brokers::{Brokers, TIMEOUT};
 use super::members::{Group, GroupSetup, KINDS, Kind};
-use super::site::{Brokers, TIMEOUT};
 use super::watch::committed;
 use crate::common::load::Id;
 use crate::common::load::librdkafka::producer_config;

@@ -1,9 +1,9 @@
 //! Groups that consume a topic under load while members come, go and die, and while their
 //! coordinator is killed again and again.
 
+use super::brokers::{Brokers, TIMEOUT};
 use super::journal::{Poll, check};
 use super::members::{Group, GroupSetup, KINDS, Kind, Program};
-use super::site::{Brokers, TIMEOUT};
 use super::watch::{committed, watch};
 use crate::common::load::{Load, Plan, Start, Watch};
 use crate::common::wait::Wait;

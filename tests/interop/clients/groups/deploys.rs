@@ -3,9 +3,9 @@
 use super::journal::Event;
 use super::librdkafka::EACH_RECORD;
 use super::members::{Group, GroupSetup, Kind, Program};
+use crate::common::brokers::TIMEOUT;
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
-use crate::common::site::TIMEOUT;
 use crate::common::wait::Wait;
 use crate::common::{now_ms, scratch, setting};
 

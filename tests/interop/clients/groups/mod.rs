@@ -15,7 +15,7 @@ mod moves;
 mod rolling;
 mod watch;
 
-use crate::common::site;
+use crate::common::brokers;
 use members::{KINDS, Program};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,9 +1,9 @@
 //! librdkafka consumers that begin to read just after their coordinator has moved. They are no
 //! members, so no heartbeat tells them of the move first.
 
+use crate::common::brokers::{Brokers, TIMEOUT};
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
-use crate::common::site::{Brokers, TIMEOUT};
 use crate::common::wait::Wait;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::message::Message as _;

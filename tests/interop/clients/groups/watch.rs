@@ -1,7 +1,7 @@
 //! Somebody who asks for a group's committed offsets all along, with librdkafka.
 
+use super::brokers::TIMEOUT;
 use super::journal::Poll;
-use super::site::TIMEOUT;
 use crate::common::load::Watch;
 use crate::common::now_ms;
 use rdkafka::client::ClientContext;

@@ -3,11 +3,11 @@
 mod page;
 mod workers;
 
+use crate::common::brokers::{Brokers, TIMEOUT};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::load::native;
 use crate::common::scratch;
-use crate::common::site::{Brokers, TIMEOUT};
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
 use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};

@@ -1,7 +1,7 @@
 //! `kafka-transactions`, on transactions that librdkafka holds open.
 
+use super::brokers::{Brokers, TIMEOUT};
 use super::harness::{Reader, has_open_transaction};
-use super::site::{Brokers, TIMEOUT};
 use crate::common::load::librdkafka::producer_config;
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};

@@ -4,8 +4,8 @@
 //! value in upper case, and commits the input offsets in the same transaction. It aborts every
 //! fifth transaction after writing, and exits on a fatal error, which fails the test.
 
+use super::brokers::Brokers;
 use super::harness::{INPUT, OUTPUT, Pipeline, Table, key, line};
-use super::site::Brokers;
 use crate::common::tools;
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;

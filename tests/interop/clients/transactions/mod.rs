@@ -10,8 +10,8 @@ mod late;
 mod librdkafka;
 mod streams;
 
+use crate::common::brokers;
 use crate::common::pipeline as harness;
-use crate::common::site;
 use copiers::Role;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

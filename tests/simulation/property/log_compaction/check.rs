@@ -127,7 +127,7 @@ impl World {
     /// other.
     fn check_committed(&mut self, contents: &Contents, aborted: &BTreeSet<Offset>) {
         let (start, end) = (self.start, self.end);
-        let list = self.log().aborted_transactions(start, end).expect("undamaged");
+        let list = self.log().segments().aborted_transactions(start, end).expect("undamaged");
         let mut list = list.into_iter().peekable();
         let mut ignored = BTreeSet::new();
         for (offset, entry) in contents {
@@ -179,7 +179,7 @@ impl World {
         if !self.has_power() {
             return;
         }
-        let upto = self.log().compacted_offset();
+        let upto = self.log().compaction_progress().upto();
         let aborted = self.aborted();
         let mut seen: BTreeMap<String, Offset> = BTreeMap::new();
         for (offset, entry) in self.contents().range(..upto) {

@@ -155,7 +155,7 @@ impl World {
 
     fn trace(&self, what: &str) {
         if std::env::var_os("PURLIN_TRACE").is_some() {
-            let compacted = self.log.as_ref().map(Log::compacted_offset);
+            let compacted = self.log.as_ref().map(|log| log.compaction_progress().upto());
             eprintln!(
                 "{what}: log {} to {}, {} promised, compacted to {compacted:?}",
                 self.start, self.end, self.promised
@@ -190,7 +190,8 @@ impl World {
             88..=89 => self.raise_start(),
             90 => self.retain(),
             91..=93 => {
-                let written = !self.rng.chance(50) || self.log().checkpoint().is_ok();
+                let written =
+                    !self.rng.chance(50) || self.log().checkpointer().checkpoint().is_ok();
                 self.remember();
                 written
             }
@@ -211,9 +212,9 @@ impl World {
     /// What the node's checkpoint files say.
     fn remember(&mut self) {
         let log = self.log.as_ref().expect("open");
-        self.flushed_checkpoint = Some(log.recovery_point());
+        self.flushed_checkpoint = Some(log.durability().recovery_point());
         self.log_start_checkpoint = Some(self.start);
-        self.compacted_checkpoint = Some(log.compacted_offset());
+        self.compacted_checkpoint = Some(log.compaction_progress().upto());
     }
 
     fn next_sequence(&self, id: i64) -> i32 {
@@ -312,11 +313,11 @@ impl World {
     }
 
     fn flush(&mut self) -> bool {
-        let Some(job) = self.log().start_flush() else {
+        let Some(job) = self.log().flushing().start_flush() else {
             return self.log().failure().is_none();
         };
         let result = job.run();
-        match self.log().finish_flush(job, result) {
+        match self.log().flushing().finish_flush(job, result) {
             Ok(flushed) => {
                 self.promised = self.promised.max(flushed);
                 true
@@ -444,7 +445,7 @@ impl World {
 
     fn restart(&mut self) -> bool {
         let log = self.log.take().expect("open");
-        let compacted = log.compacted_offset();
+        let compacted = log.compaction_progress().upto();
         let clean = self.rng.chance(60);
         if clean {
             match log.close() {

@@ -170,8 +170,9 @@ impl World {
             87..=88 => self.retain(),
             89..=91 => {
                 // Written or not, the recovery point is what may be remembered.
-                let written = !self.rng.chance(50) || self.log().checkpoint().is_ok();
-                self.flushed_checkpoint = Some(self.log().recovery_point());
+                let written =
+                    !self.rng.chance(50) || self.log().checkpointer().checkpoint().is_ok();
+                self.flushed_checkpoint = Some(self.log().durability().recovery_point());
                 self.log_start_checkpoint = Some(self.start);
                 written
             }
@@ -352,7 +353,7 @@ impl World {
     }
 
     fn flush(&mut self) -> bool {
-        let Some(job) = self.log().start_flush() else {
+        let Some(job) = self.log().flushing().start_flush() else {
             return self.log().failure().is_none();
         };
         // Sometimes the log goes on while the sync is under way.
@@ -361,7 +362,7 @@ impl World {
             return false;
         }
         let result = job.run();
-        match self.log().finish_flush(job, result) {
+        match self.log().flushing().finish_flush(job, result) {
             Ok(flushed) => {
                 assert!(flushed <= self.end);
                 assert!(flushed >= self.promised, "a flush never takes a promise back");

@@ -27,14 +27,14 @@ fn restart_with_wrong_contents(trio: &mut Trio, id: NodeId) {
 /// Reads from the disk: a restart has emptied the tail cache.
 fn read_cold(trio: &Trio, id: NodeId) -> Result<Bytes, Error> {
     let partition = trio.partition(id);
-    let response = partition.read_from_any(ReadRequest {
+    let response = partition.reads().read_from_any(ReadRequest {
         offset: Offset(0),
         bytes_max: 1 << 20,
         at_least_one: true,
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
     })?;
-    trio.block_on(partition.load(response.records))
+    trio.block_on(partition.reads().load(response.records))
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn scenario_30_a_torn_epoch_checkpoint_is_made_anew_from_the_batches() {
     file.sync_data().expect("synced");
     trio.start(ONE);
     trio.elect(ONE, 4, &[ONE, TWO, THREE]);
-    let ends = trio.partition(ONE).epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1));
+    let ends = trio.partition(ONE).lookups().epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1));
     assert_eq!(ends.expect("leads"), (LeaderEpoch(1), Offset(1)));
     trio.settle();
     assert_eq!(trio.values(THREE), ["a", "b"]);

@@ -2,7 +2,7 @@
 
 use super::trio::{ONE, THREE, TOPIC, TWO, Trio};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_replication::partition::{LeaderResponse, Took};
+use purlin_replication::partition::{Applied, LeaderResponse};
 use purlin_replication::replica::FetchClaim;
 use purlin_rpc::replica::ReplicaError;
 
@@ -52,11 +52,11 @@ fn scenario_03_fast_elections_converge_by_asking_again_and_again() {
         assert_eq!(trio.values(TWO), expected, "case {number}");
         let ends = (trio.offsets(TWO).log_end, trio.offsets(ONE).log_end);
         assert_eq!(ends.0, ends.1, "case {number}");
-        let newest = trio.partition(TWO).fetch_position().expect("follows").last_epoch;
+        let newest = trio.partition(TWO).following().fetch_position().expect("follows").last_epoch;
         trio.produce(ONE, "next").expect("taken");
         trio.settle();
         assert!(newest <= LeaderEpoch(9));
-        let newest = trio.partition(TWO).fetch_position().expect("follows").last_epoch;
+        let newest = trio.partition(TWO).following().fetch_position().expect("follows").last_epoch;
         assert_eq!(newest, LeaderEpoch(9), "case {number}");
     }
 }
@@ -68,19 +68,22 @@ fn scenario_04_an_election_without_a_write_leaves_its_epoch_and_a_cut_at_the_end
     trio.settle();
     let epochs = |trio: &Trio, id| {
         let partition = trio.partition(id);
-        partition.epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1)).expect("leads")
+        partition.lookups().epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1)).expect("leads")
     };
     trio.elect(TWO, 2, &[ONE, TWO, THREE]);
     assert_eq!(epochs(&trio, TWO), (LeaderEpoch(1), Offset(1)), "epoch 2 begins at 1");
     // Nothing was written in epoch 2. Its entry must not make the next leader's records its own.
     trio.elect(ONE, 3, &[ONE, TWO, THREE]);
     trio.settle();
-    let position = trio.partition(TWO).fetch_position().expect("follows");
+    let position = trio.partition(TWO).following().fetch_position().expect("follows");
     assert_eq!(position.last_epoch, LeaderEpoch(1), "the entry of epoch 2 is gone");
     trio.produce(ONE, "b").expect("taken");
     trio.settle();
     assert_eq!(trio.values(TWO), ["a", "b"]);
-    assert_eq!(trio.partition(TWO).fetch_position().expect("follows").last_epoch, LeaderEpoch(3));
+    assert_eq!(
+        trio.partition(TWO).following().fetch_position().expect("follows").last_epoch,
+        LeaderEpoch(3)
+    );
 }
 
 #[test]
@@ -110,10 +113,14 @@ fn scenario_05_a_leader_that_lags_says_so_and_nobody_cuts_on_a_stale_answer() {
     // An answer that was on its way while the role changed cuts nothing.
     let stale =
         LeaderResponse::Diverging { epoch: LeaderEpoch(0), end: Offset(0), log_start: Offset(0) };
-    let took = trio.partition(TWO).append_from_leader(LeaderEpoch(1), Offset(1), stale.clone());
-    assert_eq!(took.expect("nothing happened"), Took::Stale);
-    let took = trio.partition(TWO).append_from_leader(LeaderEpoch(2), Offset(0), stale);
-    assert_eq!(took.expect("nothing happened"), Took::Stale, "asked from another end");
+    let took = trio.partition(TWO).following().append_from_leader(
+        LeaderEpoch(1),
+        Offset(1),
+        stale.clone(),
+    );
+    assert_eq!(took.expect("nothing happened"), Applied::Stale);
+    let took = trio.partition(TWO).following().append_from_leader(LeaderEpoch(2), Offset(0), stale);
+    assert_eq!(took.expect("nothing happened"), Applied::Stale, "asked from another end");
     assert_eq!(trio.offsets(TWO).log_end, Offset(1));
 }
 

@@ -124,7 +124,7 @@ fn scenario_15_a_new_leader_says_not_available_rather_than_a_lower_offset() {
     trio.elect(TWO, 2, &[TWO, THREE]);
     let latest = |trio: &Trio| {
         let partition = trio.partition(TWO);
-        trio.block_on(partition.list_offset(
+        trio.block_on(partition.lookups().list_offset(
             OffsetSpec::Latest,
             Isolation::ReadUncommitted,
             LeaderEpoch(2),

@@ -130,7 +130,7 @@ fn scenario_34_a_wrong_clock_moves_no_leader_and_no_isr() {
         let expired = trio.partition(ONE).history().retention_start(&PartitionPauses::default());
         assert_eq!(expired.expect("works"), None);
         for id in [ONE, TWO, THREE] {
-            assert!(trio.partition(id).remove_deleted().expect("works").is_empty());
+            assert!(trio.partition(id).reclaim().remove_deleted().expect("works").is_empty());
         }
     }
     assert_eq!(trio.values(THREE).len(), 3);

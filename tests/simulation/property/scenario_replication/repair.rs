@@ -60,10 +60,13 @@ fn restart(trio: &mut Trio, leader: NodeId, epoch: i32) {
 /// Does what a node's scrub and repair tasks do. Returns the number of repairs.
 fn repair(trio: &Trio, id: NodeId) -> usize {
     let partition = trio.partition(id);
-    partition.scrub(&mut |_| true).expect("scrubbed");
+    partition.repairs().scrub(&mut |_| true).expect("scrubbed");
     let peers = || ALL.into_iter().filter(|peer| *peer != id).map(|peer| trio.partition(peer));
-    let round =
-        || partition.repair(&mut |range| peers().find_map(|peer| peer.read_range(range).ok()));
+    let round = || {
+        partition
+            .repairs()
+            .repair(&mut |range| peers().find_map(|peer| peer.repairs().read_range(range).ok()))
+    };
     std::iter::repeat_with(|| round().expect("repaired")).take_while(|count| *count > 0).sum()
 }
 
@@ -126,7 +129,7 @@ fn several_missing_segments_come_back_with_their_epochs() {
     restart(&mut trio, ONE, 4);
     assert!(repair(&trio, ONE) > 0);
     assert_eq!((trio.shown(ONE).len(), trio.shown(TWO).len()), (54, 54));
-    let end = trio.partition(ONE).epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1));
+    let end = trio.partition(ONE).lookups().epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1));
     assert_eq!(end.expect("leads"), (LeaderEpoch(1), Offset(18)));
 }
 
@@ -144,10 +147,10 @@ fn records_appended_during_a_repair_are_kept() {
     let mut trio = filled();
     flip(&mut trio, ONE, 3, 140);
     flip(&mut trio, ONE, 3, 212);
-    trio.partition(ONE).scrub(&mut |_| true).expect("scrubbed");
-    let repaired = trio.partition(ONE).repair(&mut |range| {
+    trio.partition(ONE).repairs().scrub(&mut |_| true).expect("scrubbed");
+    let repaired = trio.partition(ONE).repairs().repair(&mut |range| {
         trio.produce(ONE, "more").expect("taken");
-        Some(trio.partition(TWO).read_range(range).ok()?.slice(..72))
+        Some(trio.partition(TWO).repairs().read_range(range).ok()?.slice(..72))
     });
     assert_eq!(repaired.expect("repaired"), 1);
     restart(&mut trio, ONE, 4);
@@ -170,7 +173,7 @@ fn a_leader_yields_when_no_follower_can_get_past_its_hole() {
     trio.produce(ONE, "mine").expect("taken");
     flip(&mut trio, ONE, 3, 12 * 72 + 68);
     assert_eq!(repair(&trio, ONE), 0);
-    assert!(!trio.partition(ONE).is_leader() && trio.partition(ONE).can_reopen());
+    assert!(!trio.partition(ONE).is_leader() && trio.partition(ONE).health().can_reopen());
     restart(&mut trio, TWO, 4);
     assert_eq!(
         trio.partition(ONE).integrity().log_summary(),
@@ -232,7 +235,7 @@ fn a_leader_yields_when_its_damaged_tail_is_from_an_earlier_epoch() {
         let yields = || {
             let mut trio = leader_with_a_damaged_tail(isr, elr);
             repair(&trio, ONE);
-            if !trio.partition(ONE).can_reopen() {
+            if !trio.partition(ONE).health().can_reopen() {
                 return false;
             }
             trio.elr.clear();
@@ -291,11 +294,16 @@ fn followers_repair_a_corrupt_batch_before_an_epoch_that_only_the_leader_has() {
 fn a_leader_that_cannot_write_its_repair_yields() {
     let mut trio = filled();
     flip(&mut trio, ONE, 0, 140);
-    trio.partition(ONE).scrub(&mut |_| true).expect("scrubbed");
+    trio.partition(ONE).repairs().scrub(&mut |_| true).expect("scrubbed");
     trio.node(ONE).disk.fail(OpKind::Write, "repair-", 0, std::io::ErrorKind::Other);
     let peer = trio.partition(TWO);
-    assert!(trio.partition(ONE).repair(&mut |range| peer.read_range(range).ok()).is_err());
-    assert!(trio.partition(ONE).can_reopen());
+    assert!(
+        trio.partition(ONE)
+            .repairs()
+            .repair(&mut |range| peer.repairs().read_range(range).ok())
+            .is_err()
+    );
+    assert!(trio.partition(ONE).health().can_reopen());
 }
 
 #[test]
@@ -317,7 +325,7 @@ fn a_flipped_bit_in_a_running_leaders_transaction_index_shows_no_aborted_record(
         let index = segments(&mut trio, ONE).pop().expect("a segment").with_extension("txnindex");
         trio.node(ONE).disk.flip_bit(&index, 9, 0);
         let aborted = || {
-            let response = trio.partition(ONE).read(ReadRequest {
+            let response = trio.partition(ONE).reads().read(ReadRequest {
                 offset: Offset(54),
                 bytes_max: 1 << 20,
                 at_least_one: true,
@@ -328,7 +336,7 @@ fn a_flipped_bit_in_a_running_leaders_transaction_index_shows_no_aborted_record(
         };
         let expected = Some(vec![(ProducerId(8), Offset(54))]);
         let first = aborted();
-        trio.partition(ONE).repair(&mut |_| None).expect("rebuilt");
+        trio.partition(ONE).repairs().repair(&mut |_| None).expect("rebuilt");
         (first.is_none() || first == expected) && aborted() == expected
     };
     assert!(hides());
@@ -343,10 +351,11 @@ fn a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer() {
             let (expected, path) = (trio.shown(THREE), segments(&mut trio, id).remove(segment));
             trio.node(id).disk.make_unreadable(&path, 300);
             let (partition, peer) = (trio.partition(id), trio.partition(THREE));
-            let _ = partition.scrub(&mut |_| true);
+            let _ = partition.repairs().scrub(&mut |_| true);
             let is_reported = partition.integrity().corrupt_from().is_some();
             for _ in 0..2 {
-                let _ = partition.repair(&mut |range| peer.read_range(range).ok());
+                let _ =
+                    partition.repairs().repair(&mut |range| peer.repairs().read_range(range).ok());
             }
             if !is_reported || trio.node(id).disk.first_unreadable(&path).is_some() {
                 return false;
@@ -373,7 +382,13 @@ fn a_bad_block_that_a_followers_fetch_meets_is_repaired_and_the_leader_stays() {
     trio.settle();
     let (leader, peer) = (trio.partition(ONE), trio.partition(TWO));
     assert!(leader.is_leader() && leader.integrity().corrupt_from().is_some());
-    assert_eq!(leader.repair(&mut |range| peer.read_range(range).ok()).expect("repaired"), 1);
+    assert_eq!(
+        leader
+            .repairs()
+            .repair(&mut |range| peer.repairs().read_range(range).ok())
+            .expect("repaired"),
+        1
+    );
     trio.clock.advance(5_000);
     trio.settle();
     assert_eq!(trio.shown(THREE), expected);
@@ -457,7 +472,10 @@ fn respond(trio: &Trio, epoch: i32, records: Bytes) {
     let response =
         LeaderResponse::Records { high_watermark: Offset(1), log_start: Offset::ZERO, records };
     let end = trio.offsets(TWO).log_end;
-    trio.partition(TWO).append_from_leader(LeaderEpoch(epoch), end, response).expect("taken");
+    trio.partition(TWO)
+        .following()
+        .append_from_leader(LeaderEpoch(epoch), end, response)
+        .expect("taken");
 }
 
 #[test]
@@ -472,7 +490,10 @@ fn a_follower_rejoins_although_its_hole_ends_inside_a_batch_of_the_leader() {
 fn a_follower_rejoins_although_an_older_leader_calls_a_split_batch_empty() {
     let mut trio = with_divergent_holes(1);
     respond(&trio, 4, Bytes::new());
-    assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("no error"), 0);
+    assert_eq!(
+        trio.partition(TWO).repairs().repair(&mut |_| Some(Bytes::new())).expect("no error"),
+        0
+    );
     assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(1)));
     assert_rejoins(&mut trio, 4, &["a", "b", "c", "d"]);
 }
@@ -494,8 +515,11 @@ fn a_follower_rejoins_although_an_intact_batch_ends_its_log_inside_one_of_the_le
 fn a_follower_fills_a_range_without_records_if_an_intact_batch_follows() {
     let mut trio = filled();
     flip(&mut trio, TWO, 0, 140);
-    trio.partition(TWO).scrub(&mut |_| true).expect("scrubbed");
-    assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("repaired"), 1);
+    trio.partition(TWO).repairs().scrub(&mut |_| true).expect("scrubbed");
+    assert_eq!(
+        trio.partition(TWO).repairs().repair(&mut |_| Some(Bytes::new())).expect("repaired"),
+        1
+    );
 }
 
 #[test]
@@ -507,7 +531,7 @@ fn a_range_that_splits_a_batch_is_refused_unless_the_log_starts_there() {
     let supplied_upto = |from, upto| {
         let offsets = Offset(from)..Offset(upto);
         let request = RangeRequest::new(TOPIC, PartitionIndex(0), LeaderEpoch(1), offsets);
-        leader.read_range(&request).ok().map(|batches| next_offset(&batches))
+        leader.repairs().read_range(&request).ok().map(|batches| next_offset(&batches))
     };
     for (from, upto) in [(0, 2), (1, 2), (2, 3), (2, 4)] {
         assert_eq!(supplied_upto(from, upto), None, "{from} to {upto}");
@@ -612,7 +636,7 @@ fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
     trio.flush(TWO);
     // The scrub finds the second batch corrupt, while the log knows where epoch 2 begins.
     flip(&mut trio, TWO, 0, 140);
-    trio.partition(TWO).scrub(&mut |_| true).expect("scrubbed");
+    trio.partition(TWO).repairs().scrub(&mut |_| true).expect("scrubbed");
     trio.node(TWO).checkpoint = trio.partition(TWO).close().expect("closed");
     trio.node(TWO).running = None;
     trio.start(TWO);

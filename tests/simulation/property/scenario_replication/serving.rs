@@ -65,7 +65,7 @@ fn scenario_47_above_a_followers_high_watermark_is_not_available_rather_than_out
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch(epoch),
         };
-        trio.partition(TWO).read_from_any(request)
+        trio.partition(TWO).reads().read_from_any(request)
     };
     assert_eq!(trio.offsets(TWO).log_end, Offset(2));
     assert_eq!(trio.offsets(TWO).high_watermark, Offset(1));
@@ -94,7 +94,7 @@ fn scenario_47_above_a_followers_high_watermark_is_not_available_rather_than_out
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch(1),
     };
-    assert!(matches!(partition.read(request), Err(Error::NotLeader)));
+    assert!(matches!(partition.reads().read(request), Err(Error::NotLeader)));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn scenario_47_a_leader_names_the_replica_in_the_readers_rack_while_it_is_in_syn
     let racks: BTreeMap<_, _> =
         [(ONE, "east"), (TWO, "west"), (THREE, "west")].map(|(n, r)| (n, r.to_owned())).into();
     let named = |trio: &Trio, rack, offset| {
-        trio.partition(ONE).preferred_read_replica(rack, &racks, Offset(offset))
+        trio.partition(ONE).followers().preferred_read_replica(rack, &racks, Offset(offset))
     };
     assert_eq!(named(&trio, "west", 1), Some(TWO), "the first of those with the most");
     assert_eq!(named(&trio, "east", 1), None, "the leader is near");

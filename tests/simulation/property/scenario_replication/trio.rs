@@ -358,7 +358,7 @@ impl Trio {
         let mut offset = self.offsets(id).log_start;
         let mut found = Vec::new();
         loop {
-            let response = partition.read_from_any(ReadRequest {
+            let response = partition.reads().read_from_any(ReadRequest {
                 offset,
                 bytes_max: 1 << 20,
                 at_least_one: true,
@@ -366,7 +366,8 @@ impl Trio {
                 current_leader_epoch: LeaderEpoch::NONE,
             });
             let Ok(response) = response else { return found };
-            let bytes = self.runtime.block_on(partition.load(response.records)).expect("loads");
+            let bytes =
+                self.runtime.block_on(partition.reads().load(response.records)).expect("loads");
             if bytes.is_empty() {
                 return found;
             }

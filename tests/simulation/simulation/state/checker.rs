@@ -159,8 +159,11 @@ impl Sim {
         let leads_now = replica.leadership().zip(self.decided(partition_id)).is_some_and(
             |((epoch, _), decided)| decided.leader == Some(id) && decided.leader_epoch == epoch,
         );
-        let latest =
-            replica.list_offset(OffsetSpec::Latest, Isolation::ReadCommitted, LeaderEpoch::NONE);
+        let latest = replica.lookups().list_offset(
+            OffsetSpec::Latest,
+            Isolation::ReadCommitted,
+            LeaderEpoch::NONE,
+        );
         let reach = match (leads_now, process.runtime.block_on(latest)) {
             (true, Ok(_)) => Reach::Stable,
             (true, Err(_)) => Reach::Prefix,
@@ -194,7 +197,8 @@ impl Sim {
         for partition_id in world.data_partitions() {
             let replicas = self.nodes.iter().filter_map(|node| self.replica(node.id, partition_id));
             let replicas: Vec<_> = replicas.collect();
-            let compacted = || replicas.iter().filter_map(|replica| replica.compacted_offset());
+            let compacted =
+                || replicas.iter().filter_map(|replica| replica.compaction().compacted_offset());
             if compacted().min() != compacted().max() {
                 world.count(Rare::CompactedUnevenly);
             }

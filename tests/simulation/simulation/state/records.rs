@@ -55,7 +55,7 @@ pub struct Fetched {
 
 /// One `read_committed` fetch from a leader or a follower.
 pub async fn fetch(partition: &Partition, from: i64, bytes_max: usize) -> Result<Fetched, Error> {
-    let response = partition.read_from_any(ReadRequest {
+    let response = partition.reads().read_from_any(ReadRequest {
         offset: Offset(from),
         bytes_max,
         at_least_one: true,
@@ -66,7 +66,7 @@ pub async fn fetch(partition: &Partition, from: i64, bytes_max: usize) -> Result
     let mut fetched = Fetched { next: from, stable, ..Fetched::default() };
     let is_cold =
         matches!(response.records, Records::Cold(_)) || partition.tiered().is_remote(Offset(from));
-    let bytes = partition.load(response.records).await?;
+    let bytes = partition.reads().load(response.records).await?;
     if bytes.is_empty() && !is_cold {
         fetched.next = from.max(stable);
     }

@@ -131,7 +131,7 @@ impl Sim {
     }
 
     fn compact(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
-        if !matches!(partition.compaction_due(), Ok(Some(_))) {
+        if !matches!(partition.compaction().due(), Ok(Some(_))) {
             return;
         }
         let keys_bytes = self.world().swarm.cleaner_keys_bytes;
@@ -148,7 +148,7 @@ impl Sim {
     pub(super) fn scrub(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
         let (name, was_intact) =
             (partition.topic_partition(), partition.integrity().corrupt_from().is_none());
-        let scrubbed = partition.scrub(&mut |_| self.overlap(id));
+        let scrubbed = partition.repairs().scrub(&mut |_| self.overlap(id));
         if was_intact && partition.integrity().corrupt_from().is_some() {
             self.world().count(Rare::ScrubFound);
         }
@@ -172,7 +172,7 @@ impl Sim {
     fn repair(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
         if partition.integrity().corrupt_from().is_none() {
             // An index may have to be rebuilt.
-            drop(partition.repair(&mut |_| None));
+            drop(partition.repairs().repair(&mut |_| None));
             return;
         }
         let world = self.world();
@@ -186,7 +186,7 @@ impl Sim {
             SimPartitionId::of(partition.topic_id(), partition.topic_partition().partition);
         let first_peer = self.rng.below(self.nodes.len() as u64) as usize;
         let repaired = self.interruptible(id, Work::Repair, |sim| {
-            partition.repair(&mut |request| {
+            partition.repairs().repair(&mut |request| {
                 sim.overlap(id);
                 let mut peers: Vec<_> =
                     sim.nodes.iter().filter(|peer| sim.reaches(id, peer.id)).collect();
@@ -197,12 +197,13 @@ impl Sim {
                     .filter_map(|peer| peer.table.by_id(partition_id.id(), partition_id.index));
                 let mut replicas: Vec<_> = replicas.collect();
                 replicas.sort_by_key(|replica| replica.is_leader());
-                replicas.iter().find_map(|replica| replica.read_range(request).ok())
+                replicas.iter().find_map(|replica| replica.repairs().read_range(request).ok())
             })
         });
         self.trace(|| format!("  node {id} repairs {}: {repaired:?}", partition.topic_partition()));
         if repaired.is_ok_and(|ranges| ranges > 0) {
-            let is_compacted = partition.compacted_offset().is_some_and(|offset| offset.0 > 0);
+            let is_compacted =
+                partition.compaction().compacted_offset().is_some_and(|offset| offset.0 > 0);
             world.count(if is_compacted { Rare::RepairedCompacted } else { Rare::Repaired });
         }
     }

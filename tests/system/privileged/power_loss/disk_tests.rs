@@ -285,6 +285,6 @@ fn a_disk_that_is_laid_out_leaves_its_files_under_their_names() {
     fs::write(bench.path("folder/file"), b"not synced").expect("written");
     let Bench { disk, _folder } = bench;
     let at = disk.path().to_owned();
-    disk.lay_out().expect("laid out");
+    disk.export_files().expect("laid out");
     assert_eq!(fs::read(at.join("folder/file")).expect("read"), b"not synced");
 }

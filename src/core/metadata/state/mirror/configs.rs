@@ -8,7 +8,7 @@ use purlin_base::types::restore::HIDDEN_CONFIGS;
 impl State {
     /// Why a mirror keeps clients from making this change. Setting a copied value again is allowed,
     /// because provisioning tools do that.
-    pub fn mirror_config_refusal(
+    pub fn read_only_config_reason(
         &self,
         resource: &ConfigResource,
         change: &ConfigChange,

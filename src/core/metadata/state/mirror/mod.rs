@@ -292,8 +292,28 @@ impl State {
         own.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
     }
 
+    /// Whether the topic is a copy that still receives the records of an upstream cluster.
+    pub fn has_upstream(&self, topic: TopicId) -> bool {
+        self.mirrors.is_mirrored(topic)
+    }
+
+    /// When a copy last had all records of its upstream topic. `None` for any other topic.
+    pub fn upstream_synced_at(&self, topic: &Topic) -> Option<TimestampMs> {
+        self.mirrors.copy_synced_at(topic)
+    }
+
+    /// Where `epoch` ends, if the partition has inherited it from an upstream topic.
+    pub fn upstream_epoch_end(&self, partition: PartitionId, epoch: LeaderEpoch) -> Option<Offset> {
+        self.mirrors.source_epoch_end(partition, epoch)
+    }
+
+    /// Whether a copy may come to need this name, so that it must not be created automatically.
+    pub fn is_topic_name_reserved(&self, topic: &str) -> bool {
+        self.mirrors.reserves(topic)
+    }
+
     /// Why a mirror keeps clients from changing the topic's records.
-    pub fn mirror_refusal(&self, topic: &str) -> Option<String> {
+    pub fn read_only_reason(&self, topic: &str) -> Option<String> {
         if self.mirrors.links.is_empty() {
             return None;
         }

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 /// The most notes of one kind. Further ones are dropped.
 pub const NOTES_MAX: usize = 50_000;
 
+// A mirror keeps a note for each membership that it copies.
+const _: () = assert!(purlin_base::limits::access::MEMBERSHIPS_MAX <= NOTES_MAX);
+
 /// A text for each item.
 pub type Notes = BTreeMap<String, String>;
 

@@ -91,7 +91,8 @@ fn damage_and_failures_keep_a_partition_active() {
 #[test]
 fn a_checkpoint_flushes_files_that_changed_at_rest() {
     let Hosted(fixture, _table) = Hosted::resting();
-    let is_flushed = || fixture.partition.lock().log.as_ref().expect("open").is_flushed();
+    let is_flushed =
+        || fixture.partition.lock().log.as_ref().expect("open").durability().is_flushed();
     fixture.partition.lock().log.as_mut().expect("open").seal_for_compaction(1).expect("sealed");
     assert!(!is_flushed());
     fixture.partition.checkpoints().advance_recovery_point();
@@ -102,7 +103,7 @@ fn a_checkpoint_flushes_files_that_changed_at_rest() {
 #[test]
 fn a_checkpoint_stops_a_replica_whose_log_failed_at_rest() {
     let Hosted(fixture, table) = Hosted::resting();
-    fixture.partition.lock().log.as_mut().expect("open").home_mut().fail("no disk");
+    fixture.partition.lock().log.as_mut().expect("open").log_dir_mut().fail("no disk");
     fixture.partition.checkpoints().advance_recovery_point();
     fixture.flusher.flush_waiting();
     assert_eq!(fixture.partition.failure().as_deref(), Some("no disk"));

@@ -151,7 +151,7 @@ fn a_tail_that_was_lost_after_divergent_records_is_no_loss() {
     let fixture = Fixture::current(MemoryDisk::new());
     fixture.follow(2, 5);
     fixture.copy(5, &[stamped(0, 3), stamped(1, 3)], 1);
-    fixture.partition.lock().log.as_mut().expect("open").note_missing(Offset(9));
+    fixture.partition.lock().log.as_mut().expect("open").corruption_marks().note_missing(Offset(9));
     fixture.follow(3, 6);
     let response = LeaderResponse::Diverging {
         epoch: LeaderEpoch(3),
@@ -249,7 +249,13 @@ fn refetching_from(corrupted: i64) -> Fixture {
     fixture.copy(5, &[0, 1, 2, 3].map(|offset| stamped(offset, 3)), 0);
     fixture.follow(3, 6);
     let mut inner = fixture.partition.lock();
-    inner.log.as_mut().expect("open").mark_corrupt(Offset(corrupted)).expect("marked");
+    inner
+        .log
+        .as_mut()
+        .expect("open")
+        .corruption_marks()
+        .mark_corrupt(Offset(corrupted))
+        .expect("marked");
     inner.condition.begin_refetch();
     drop(inner);
     fixture

@@ -25,7 +25,7 @@ fn user(fields: Fields<'_>) -> Result<&str, Error> {
 }
 
 async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>, Error> {
-    let all = session.admin.users().await?;
+    let all = session.admin.users().list().await?;
     Ok(all.iter().filter(|one| one.user == user).map(|one| one.mechanism).collect())
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn set_password(
         (false, true) => return Err(unknown(user)),
         (false, false) => "set-password",
     };
-    let set = session.admin.set_password(user, password.expose(), *SCRAM_ITERATIONS.start());
+    let set = session.admin.users().set_password(user, password.expose(), *SCRAM_ITERATIONS.start());
     audited(call, action, &[format!("user {user}")], set).await?;
     Ok(json!({ "password": given.is_none().then(|| password.expose()) }))
 }
@@ -76,7 +76,7 @@ pub(super) async fn delete_user(call: &Call<'_>, body: &Value) -> Result<Value, 
     if mechanisms.is_empty() {
         return Err(unknown(user));
     }
-    let delete = session.admin.delete_user(user, &mechanisms);
+    let delete = session.admin.users().delete(user, &mechanisms);
     audited(call, "delete-user", &[format!("user {user}")], delete).await?;
     Ok(json!({}))
 }
@@ -115,9 +115,9 @@ pub(super) async fn change_acls(call: &Call<'_>, body: &Value, adds: bool) -> Re
     let admin = &call.session().await?.admin;
     let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
     if adds {
-        audited(call, "add-acls", &subjects, admin.create_acls(&acls)).await?;
+        audited(call, "add-acls", &subjects, admin.acls().create(&acls)).await?;
     } else {
-        audited(call, "remove-acls", &subjects, admin.delete_acls(&acls)).await?;
+        audited(call, "remove-acls", &subjects, admin.acls().delete(&acls)).await?;
     }
     Ok(json!({}))
 }

@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn handle(
     let metadata = &broker.context.metadata;
     let proposed = match request.unknown_tagged_fields.get(PLANNED_TAG) {
         Some(_) => metadata.propose(Command::AlterReassignments(command)).await,
-        None => metadata.assign(command).await,
+        None => metadata.rebalance().assign(command).await,
     };
     let response = match proposed {
         Ok(Response::AlterReassignments(results)) => {

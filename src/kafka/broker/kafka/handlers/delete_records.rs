@@ -128,7 +128,7 @@ fn check(
     }
     let partition =
         common::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
-    let deletion = partition.deletion(requested.offset);
+    let deletion = partition.history().check_deletion(requested.offset);
     let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;
     Ok(Deletion { partition, upto, leader_epoch })
 }

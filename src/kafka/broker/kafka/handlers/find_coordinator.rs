@@ -91,8 +91,9 @@ async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoo
     others.remove(&broker.context.node_id);
     let metadata = &broker.context.metadata;
     let applied_count = metadata.image().applied_count();
-    let all =
-        join_all(others.into_iter().map(|node| metadata.wait_for_successor(node, applied_count)));
+    let all = join_all(
+        others.into_iter().map(|node| metadata.handover().wait_for_successor(node, applied_count)),
+    );
     let _ = timeout(Duration::from_millis(METADATA_SUSPICION_MS.unsigned_abs()), all).await;
 }
 

@@ -153,12 +153,13 @@ async fn look_up(
         _ => None,
     };
     let Some(isolation) = isolation else {
-        let listed = partition.list_local_offset(spec, requested.current_leader_epoch).await;
+        let listed =
+            partition.lookups().list_local_offset(spec, requested.current_leader_epoch).await;
         return listed.map_err(|error| errors::list_offsets_code(&error, version));
     };
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
-        return partition.list_known_offset(spec, isolation).await.map_err(|error| {
+        return partition.lookups().list_known_offset(spec, isolation).await.map_err(|error| {
             mode.refer(partition.topic_partition());
             errors::list_offsets_code(&error, version)
         });
@@ -168,6 +169,7 @@ async fn look_up(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     partition
+        .lookups()
         .list_offset(spec, isolation, requested.current_leader_epoch)
         .await
         .map_err(|error| errors::list_offsets_code(&error, version))

@@ -90,7 +90,7 @@ async fn look_up(
     }
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
-        let end = partition.known_epoch_end(requested.leader_epoch);
+        let end = partition.lookups().known_epoch_end(requested.leader_epoch);
         // The local end would make a client that is further ahead rewind, and an error would keep
         // every client from reading. Clients validate again when the leader changes.
         let still_open = (requested.leader_epoch, Offset(i64::MAX));
@@ -102,6 +102,7 @@ async fn look_up(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let local = partition
+        .lookups()
         .epoch_end_offset(requested.current_leader_epoch, requested.leader_epoch)
         .map_err(|error| errors::partition_code(&error))?;
     Ok(partition.tiered().epoch_end_in_tiers(requested.leader_epoch, local, deadline).await)

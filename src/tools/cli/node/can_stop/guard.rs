@@ -5,7 +5,9 @@ use super::{name, poll, steps, words};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Admin, Error};
-use purlin_metadata::state::stop_cost::{Absence, Question, StopCheckResponse, StopCost, Target};
+use purlin_metadata::state::stop_cost::{
+    Absence, StopCheckRequest, StopCheckResponse, StopCost, Target,
+};
 use purlin_terminal::failure::Failure;
 use std::time::{Duration, Instant};
 
@@ -57,7 +59,7 @@ impl Guard {
         if !self.is_on {
             return Ok(());
         }
-        let question = Question::new(Target::Nodes(nodes.to_vec()));
+        let question = StopCheckRequest::new(Target::Nodes(nodes.to_vec()));
         let begun = Instant::now();
         let obstacle = |response: &StopCheckResponse| self.obstacle(response, begun.elapsed());
         let outcome = poll(admin, &question, self.timeout.max(UNCERTAINTY_MAX), &obstacle).await;
@@ -78,7 +80,7 @@ impl Guard {
         if !self.is_on {
             return None;
         }
-        let question = Question::new(Target::Nodes(vec![node]));
+        let question = StopCheckRequest::new(Target::Nodes(vec![node]));
         let uncertainty = |response: &StopCheckResponse| match response {
             StopCheckResponse::Unknown(cause) => Some(cause.clone()),
             StopCheckResponse::Known { .. } | StopCheckResponse::Invalid(_) => None,

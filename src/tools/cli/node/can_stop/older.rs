@@ -7,17 +7,19 @@ use purlin_base::types::{NodeId, PartitionEpoch};
 use purlin_client_core::admin::{Moving, QuorumInfo};
 use purlin_client_core::cluster::PartitionInfo;
 use purlin_client_core::{Admin, Error};
-use purlin_metadata::state::stop_cost::{Absence, Question, Roster, Stop, StopCheckResponse};
+use purlin_metadata::state::stop_cost::{
+    Absence, Roster, Stop, StopCheckRequest, StopCheckResponse,
+};
 use purlin_metadata::state::{LeaderRecoveryState, Partition};
 use purlin_metadata::stop_check::{Description, RollCall};
 
 pub(super) async fn response(
     admin: &Admin,
-    question: &Question,
+    question: &StopCheckRequest,
 ) -> Result<StopCheckResponse, Error> {
     // This comes first, so that Apache Kafka and a user without rights give an error, and not an
     // unknown quorum.
-    admin.rebalance_status().await?;
+    admin.rebalancer().status().await?;
     let mut running = admin.describe_cluster().await?.brokers;
     running.retain(|broker| !broker.fenced);
     let expected: Vec<NodeId> = running.iter().map(|broker| broker.id).collect();
@@ -26,7 +28,7 @@ pub(super) async fn response(
         return Ok(StopCheckResponse::without_quorum());
     };
     // Any running node may answer the requests below, so all must have current metadata.
-    for (node, report) in admin.reports(&running).await {
+    for (node, report) in admin.nodes().reports(&running).await {
         if report.is_some_and(|report| report.applied_count < call.quorum.applied_count) {
             return Ok(StopCheckResponse::Unknown(format!("node {node} is behind the controller")));
         }
@@ -42,7 +44,7 @@ pub(super) async fn response(
     for broker in &brokers {
         roster.add(broker.id, broker.fenced.then_some(Absence::Down));
     }
-    for node in admin.rebalance_status().await?.healing.maintenance {
+    for node in admin.rebalancer().status().await?.healing.maintenance {
         roster.add(node, Some(Absence::Maintenance));
     }
 
@@ -52,7 +54,7 @@ pub(super) async fn response(
         return Ok(StopCheckResponse::Unknown("a move began or ended during the check".to_owned()));
     }
     let names: Vec<&str> = topics.keys().map(String::as_str).collect();
-    let minimums = admin.configured_min_isr(&names).await?;
+    let minimums = admin.nodes().configured_min_isr(&names).await?;
     let mut stop = Stop::new(&nodes, question.roster(roster, &call.responded));
     for (name, topic) in &topics {
         let partitions: Vec<Partition> = (0_i32..)

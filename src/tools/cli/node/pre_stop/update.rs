@@ -13,7 +13,7 @@ use super::super::kubernetes::{Api, ApiError, Pod, StatefulSet};
 use super::{Log, PreStopArgs, RETRY_PAUSE};
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
-use purlin_metadata::state::stop_cost::{Question, StopCheckResponse, Target};
+use purlin_metadata::state::stop_cost::{StopCheckRequest, StopCheckResponse, Target};
 use purlin_terminal::failure::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -148,7 +148,7 @@ impl<'a> Turn<'a> {
         }
         let leaving = below.iter().filter(|pod| pod.is_terminating);
         let leaving = leaving.flat_map(|pod| nodes_of(&pod.name)).collect();
-        let question = Question { target: Target::Nodes(own), leaving };
+        let question = StopCheckRequest { target: Target::Nodes(own), leaving };
         match can_stop::query(&admin, &question).await? {
             StopCheckResponse::Known { cost, .. } => {
                 self.admin = Some(admin);

@@ -55,7 +55,7 @@ impl ExpiryCheck {
         pause: &Range<i64>,
     ) -> Result<(), Failure> {
         let admin = Admin::new(Arc::clone(cluster));
-        if !admin.metadata_version().await?.supports(Feature::RestoredRetention) {
+        if !admin.features().metadata_version().await?.supports(Feature::RestoredRetention) {
             return Ok(());
         }
         let original = self.context.topic(Role::Log).ok_or("the unlimited topic does not exist")?;

@@ -59,7 +59,7 @@ impl TopicOperator {
         let offset = bounds.start + count(held).cast_signed();
         self.context.record(&Event::Deleting { place: place.clone(), offset });
         let before = BTreeMap::of([(place.index, Offset(offset))]);
-        for outcome in Admin::new(cluster).delete_records(&topic.name, &before).await.into_values()
+        for outcome in Admin::new(cluster).deletions().delete_records(&topic.name, &before).await.into_values()
         {
             self.context.record(&Event::Starts { place: place.clone(), offset: outcome?.0 });
             self.context.record_reached("records deleted");

@@ -51,7 +51,7 @@ impl Protection {
         let attempt = || async {
             let cluster = standby.connect().await?;
             let admin = Admin::new(cluster.clone());
-            if !admin.metadata_version().await?.supports(version::Feature::ProtectedCopies) {
+            if !admin.features().metadata_version().await?.supports(version::Feature::ProtectedCopies) {
                 return Ok(false);
             }
             // An empty copy begins wherever its source does.

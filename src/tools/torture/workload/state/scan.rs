@@ -12,7 +12,8 @@ use purlin_base::protocol::records::{
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_client_core::connection::Connection;
 use purlin_client_core::consumer::Isolation;
-use purlin_client_core::{Cluster, Error, requests};
+use purlin_client_core::reader;
+use purlin_client_core::{Cluster, Error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -118,9 +119,9 @@ impl<'a> Replica<'a> {
     }
 
     async fn fetch(&self, offset: i64) -> Result<PartitionData, Error> {
-        let row = requests::fetch_row(self.index, LeaderEpoch::NONE, Offset(offset), FETCH_BYTES);
+        let row = reader::fetch_row(self.index, LeaderEpoch::NONE, Offset(offset), FETCH_BYTES);
         let rows = [(&*self.topic.name, self.topic.id, row)];
-        let mut request = requests::fetch(rows, 0, 0, FETCH_BYTES);
+        let mut request = reader::fetch_request(rows, 0, 0, FETCH_BYTES);
         request.isolation_level = self.isolation.to_i8();
         // A follower that is behind serves only Kafka's debugging consumer.
         request.replica_id = NodeId(-2);

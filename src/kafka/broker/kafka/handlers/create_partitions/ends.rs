@@ -77,7 +77,7 @@ async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>
 
 async fn query(context: &Context, leader: NodeId, names: &[TopicPartition]) -> Vec<Option<Offset>> {
     if leader != context.node_id {
-        return context.metadata.high_watermarks_on(leader, names.to_vec()).await;
+        return context.metadata.rebalance().high_watermarks_on(leader, names.to_vec()).await;
     }
     let end = |name| Some(context.partitions.get(name)?.offsets().ok()?.high_watermark);
     names.iter().map(end).collect()

@@ -322,11 +322,16 @@ impl Reader<'_> {
         request: ReadRequest,
     ) -> Result<Found, ErrorCode> {
         mode.check_epoch(image, partition, wanted.current_leader_epoch)?;
-        let read = partition.known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
-            // Only a leader may tell a client that it has diverged.
-            let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
-            if diverges { Err(Error::NotLeader) } else { self.reads(partition).read_known(request) }
-        });
+        let read =
+            partition.lookups().known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
+                // Only a leader may tell a client that it has diverged.
+                let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
+                if diverges {
+                    Err(Error::NotLeader)
+                } else {
+                    self.reads(partition).read_known(request)
+                }
+            });
         let response = read.map_err(|error| {
             mode.refer(partition.topic_partition());
             errors::fetch_code(&error, self.version)
@@ -460,7 +465,7 @@ impl Reader<'_> {
             return None;
         }
         let racks = racks(View::of(&self.broker.context, self.call, image), state);
-        partition.preferred_read_replica(self.rack, &racks, wanted.fetch_offset)
+        partition.followers().preferred_read_replica(self.rack, &racks, wanted.fetch_offset)
     }
 
     /// Whether another node leads, and this one must not serve the client in its place.
@@ -479,7 +484,7 @@ impl Reader<'_> {
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
-        !nearby::serves(view, state, can_return, partition.has_lost_its_leader())
+        !nearby::serves(view, state, can_return, partition.health().has_lost_its_leader())
     }
 
     /// The leader to name as the preferred replica. A client without a rack may ignore that field.
@@ -510,6 +515,7 @@ impl Reader<'_> {
             return Ok(None);
         }
         let (epoch, end_offset) = partition
+            .lookups()
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
         let partition_id = (partition.topic_id(), partition.topic_partition().partition);
         let at_source = self

@@ -94,7 +94,7 @@ impl Parts {
 impl Drop for Parts {
     fn drop(&mut self) {
         self.holder.iter().for_each(|partition| {
-            partition.inspect_log(|log| log.home().charge_tail(self.unstored_bytes))
+            partition.inspect_log(|log| log.log_dir().charge_tail(self.unstored_bytes))
         });
     }
 }

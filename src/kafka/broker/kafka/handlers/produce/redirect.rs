@@ -48,7 +48,9 @@ impl Redirect {
             };
             if now.leader_epoch > self.sealed {
                 if let Some(leader) = now.leader {
-                    let _ = timeout_at(until, metadata.wait_for_successor(leader, count)).await;
+                    let _ =
+                        timeout_at(until, metadata.handover().wait_for_successor(leader, count))
+                            .await;
                 }
                 return;
             }

@@ -1,0 +1,62 @@
+//! The findings about the bucket: the catalog's own, and those of tiering, to which it adds causes.
+
+use crate::CatalogService;
+use crate::limits::CATALOG_STALE_MS;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use std::time::Duration;
+
+impl CatalogService {
+    /// All findings of this node about the bucket.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.stale_finding().into_iter().chain(self.bucket_findings()).collect()
+    }
+
+    fn bucket_findings(&self) -> Vec<Finding> {
+        let mut status = self.tiering.status();
+        if self.metadata.image().state().bucket().is_cut_off(self.node) {
+            // A node that is cut off from the bucket may lead no partition that would report it.
+            status.problem = status.problem.or(self.shared.reach.get().map(|backlog| backlog.1));
+        }
+        status.uncollected =
+            status.uncollected.or(self.shared.removals.get().map(|backlog| backlog.1));
+        let mut all = status.findings();
+        all.extend(self.shared.last_copies.get().map(|(_, advice)| {
+            codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
+        }));
+        all.extend(self.tiering.unsaved_deletions());
+        all
+    }
+
+    /// Reports that the catalog or the restore point in the bucket is not current.
+    fn stale_finding(&self) -> Option<Finding> {
+        let held = self.held_retention();
+        let limit = Duration::from_millis(CATALOG_STALE_MS);
+        let Some((age, cause)) = self.shared.updates.get().filter(|(age, _)| *age > limit) else {
+            let (age, cause) = self.shared.points.get().filter(|(age, _)| *age > limit)?;
+            let message = format!(
+                "no restore point has saved every topic for {} s, so a restore would lack later \
+             transactions, group offsets and snapshots: {cause}; check the other findings{held}",
+                age.as_secs()
+            );
+            return Some(codes::RESTORE_POINT_STALE.finding(message));
+        };
+        let message = format!(
+            "the catalog in the object store is {} s behind, so a restore would bring older offsets, \
+         configs or users: {cause}; check the object store, and the leaders of internal topics{held}",
+            age.as_secs()
+        );
+        Some(codes::REMOTE_CATALOG_STALE.finding(message))
+    }
+
+    /// What to add to a finding about late restore points.
+    fn held_retention(&self) -> &'static str {
+        let image = self.metadata.image();
+        if !self.tiering.saves_deletions(&image)
+            || !image.topics().any(|topic| image.has_snapshots(topic))
+        {
+            return "";
+        }
+        "; retention in topics with snapshots waits meanwhile, but `purlin topic delete-records` works"
+    }
+}
