@@ -1,10 +1,10 @@
 //! One command's use of a cluster: its requests, its progress and its rate limit.
 
 use super::Meter;
-use super::quota::Quota;
 use crate::limits::REQUEST_BYTES;
 use purlin_client_core::Cluster;
 use purlin_client_core::bulk::{Bulk, CONCURRENCY};
+use purlin_client_core::reader::Quota;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;
 pub mod delivery;
 pub(crate) mod login;
-pub(crate) mod quorum;
+pub(crate) mod memory;
 pub mod read_only;
 
 /// CPU time for validating or recompressing one batch.

@@ -17,7 +17,7 @@ impl<'a> BrokerFlags<'a> {
     /// nothing that another in-sync replica can lead.
     #[must_use]
     pub fn is_draining(self) -> bool {
-        self.is_set(DRAIN) || self.broker_flags().is_in_maintenance()
+        self.is_set(DRAIN) || self.is_in_maintenance()
     }
 
     /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its

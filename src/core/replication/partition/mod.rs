@@ -39,6 +39,7 @@ mod compact;
 mod condition;
 mod contact;
 mod corruption;
+mod dead_letters;
 mod error;
 pub mod fetcher;
 mod flush;
@@ -47,7 +48,6 @@ mod group;
 mod handover;
 mod health;
 mod history;
-mod holdings;
 mod inbox;
 pub mod inspect;
 mod key;
@@ -55,21 +55,21 @@ pub mod late;
 mod lifecycle;
 mod log_trust;
 mod lookups;
-mod mirrored;
 mod offsets;
 mod pipeline;
-mod point;
 mod position;
 mod progress;
 mod promise;
 mod read;
+mod reclaim;
 pub mod rejected;
 mod remote;
 mod repair;
 mod replicas;
+mod restore_point;
 pub mod serve;
-mod share;
 mod shared_history;
+mod source_start;
 mod supply;
 mod table;
 mod tiers;
@@ -90,10 +90,10 @@ pub use follow::{Applied, FollowError, LeaderResponse};
 pub use group::{Group, Written};
 pub use lifecycle::{Assignment, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
-pub use point::CompactionPause;
 pub use position::FetchPosition;
 pub use read::next_offset;
 pub use read::{Isolation, ReadRequest, ReadResult, Reads, Records};
+pub use restore_point::CompactionPause;
 pub use supply::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
 pub use table::{Sweep, Table};
 pub use transactions::Marker;
@@ -155,9 +155,9 @@ pub struct Partition {
     ahead: ahead::Ahead,
     upstream: contact::Upstream,
     pub tiers: remote::Tiers,
-    pub restore_point: point::RestorePoint,
-    pub dead_letter_bound: share::DeadLetterBound,
-    pub source_start: mirrored::SourceStart,
+    pub restore_point: restore_point::RestorePoint,
+    pub dead_letter_bound: dead_letters::DeadLetterBound,
+    pub source_start: source_start::SourceStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
     flusher: Flusher,

@@ -16,7 +16,6 @@
 //!   deposed leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
-mod ahead;
 pub(crate) mod author;
 mod batches;
 mod dead_letters;
@@ -35,6 +34,7 @@ mod pages;
 mod peers;
 mod queue;
 mod read;
+mod read_ahead;
 mod sessions;
 #[cfg(test)]
 mod simulation;

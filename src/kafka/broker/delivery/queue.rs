@@ -1,10 +1,10 @@
 //! One loaded share-partition: its state machine behind a lock, and the requests that wait for it.
 
-use super::ahead::ReadAhead;
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
 use super::hazards::Hazards;
 use super::memory::Account;
+use super::read_ahead::ReadAhead;
 use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};

@@ -1,8 +1,8 @@
 //! Reads the log for a fetch, and offers the batches to the state machine.
 
-use super::ahead::ReadAhead;
 use super::batches::{Parsed, Read};
 use super::queue::{Inner, Queue};
+use super::read_ahead::ReadAhead;
 use super::state::{Acquired, Acquisition, Batch, Owner, Scan};
 use super::unpacked::{self, Recent, Unpacked};
 use super::{Error, decode};

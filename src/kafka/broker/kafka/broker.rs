@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// What all connections share.
 #[derive(Debug)]
-pub(super) struct Broker {
+pub(crate) struct Broker {
     /// The node's metadata, partitions, coordinators and settings.
     pub(super) context: Context,
     pub(super) hooks: Hooks,

@@ -1,9 +1,9 @@
 //! The context of one request: who sent it, on which connection, and how its response is encoded.
 
 use super::access::Access;
-use super::handlers::produce::targets::Targets;
 use super::outcome::ResponseFrame;
 use super::output::Deferred;
+use super::produce_targets::Targets;
 use super::read_only::Referrals;
 use super::throttle::Quotas;
 use crate::delivery;
@@ -18,7 +18,7 @@ use std::time::Instant;
 
 /// One request, apart from its body.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(crate) struct Call {
     /// The API version of the request, which the response must use too.
     pub(super) version: i16,
     /// The response echoes this, so that the client can match it to the request.

@@ -23,7 +23,7 @@ use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
 use super::outcome::{Outcome, ResponseFrame};
 use super::output::{Output, WRITE_SLICES_MAX};
 use super::responses::Watch;
-use crate::limits::quorum::FRAME_STEP_MS_MAX;
+use crate::limits::memory::FRAME_STEP_MS_MAX;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;

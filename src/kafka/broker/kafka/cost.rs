@@ -17,7 +17,7 @@ use super::fair_budget::size_class;
 use super::outcome::{Outcome, ResponseFrame};
 use super::responses::{Exhausted, Reservation};
 use crate::limits::CONTROL_REQUEST_WEIGHT;
-use crate::limits::quorum::RESPONSE_BYTES_FREE;
+use crate::limits::memory::RESPONSE_BYTES_FREE;
 use futures::future::BoxFuture;
 use purlin_base::protocol::{ApiKey, Request};
 

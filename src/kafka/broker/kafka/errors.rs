@@ -14,7 +14,7 @@ use purlin_storage::{AppendError, KeyError, RecordError};
 
 /// Why a batch was not taken, as Produce reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ProduceFailure {
+pub(crate) struct ProduceFailure {
     /// Kafka's error code.
     pub(super) code: ErrorCode,
     /// A description of the batch's error, for people (Produce 8 and later).

@@ -19,10 +19,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch_size::BatchSizes;
-use super::intake::{PartialRequest, RequestAdmission};
+use super::request_admission::{PartialRequest, RequestAdmission};
 use super::{apis, skim};
 use crate::limits;
-use crate::limits::quorum::FRAME_STEP_BYTES;
+use crate::limits::memory::FRAME_STEP_BYTES;
 use purlin_base::env::alarm::Alarm;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::protocol::ApiKey;

@@ -3,7 +3,7 @@
 use super::batch_size::BatchSizes;
 use super::builders::Builders;
 use super::decoders::{Decoders, builder_threads};
-use super::intake::RequestAdmission;
+use super::request_admission::RequestAdmission;
 use super::responses::Responses;
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_base::env::budget::Budget;

@@ -7,9 +7,8 @@
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::ProduceFailure;
-use crate::kafka::handlers::common;
-use crate::kafka::handlers::recompress::StorageRules;
-use crate::kafka::{read_only, writability};
+use crate::kafka::recompress::StorageRules;
+use crate::kafka::{read_only, topics, writability};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::TopicProduceData;
@@ -22,17 +21,17 @@ use purlin_security::access::{Operation, Resource};
 use std::sync::Arc;
 
 /// First version of Produce that names topics by id.
-pub(super) const TOPIC_IDS_SINCE: i16 = 13;
+pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
 
 /// Topics that a producer's connection keeps resolved. Others are resolved once per request.
 const PRODUCE_TARGETS_MAX: usize = 32;
 
 /// A topic that the sender may write to, if it exists.
 #[derive(Debug)]
-pub(super) struct Target {
-    pub(super) name: TopicName,
-    pub(super) validation: Option<Validation>,
-    pub(super) storage_rules: StorageRules,
+pub(crate) struct Target {
+    pub(crate) name: TopicName,
+    pub(crate) validation: Option<Validation>,
+    pub(crate) storage_rules: StorageRules,
     /// The topic's id, or zero if there is no such topic.
     id: TopicId,
     partition_count: usize,
@@ -42,7 +41,7 @@ pub(super) struct Target {
 
 /// The targets of one connection.
 #[derive(Debug, Default)]
-pub(in crate::kafka) struct Targets(Mutex<Cache>);
+pub(super) struct Targets(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -53,7 +52,7 @@ struct Cache {
 
 impl Targets {
     /// Looks up and authorises the topic that a request names, from the cache if possible.
-    pub(super) fn resolve(
+    pub(crate) fn resolve(
         &self,
         broker: &Broker,
         call: &Call,
@@ -75,7 +74,7 @@ impl Targets {
         let target = Arc::new(Target::of(broker, image, authorize(call, image, topic)?));
         // Internal topics are not cached, because access depends on each request's client id.
         if !target.id.is_zero()
-            && !common::is_internal(target.name.as_str())
+            && !topics::is_internal(target.name.as_str())
             && known.targets.len() < PRODUCE_TARGETS_MAX
         {
             known.targets.push(Arc::clone(&target));
@@ -103,7 +102,7 @@ impl Target {
     }
 
     /// The partition, if this node accepts writes to it now.
-    pub(super) fn writable(
+    pub(crate) fn writable(
         &self,
         broker: &Broker,
         call: &Call,
@@ -111,7 +110,7 @@ impl Target {
         index: PartitionIndex,
     ) -> Result<Arc<Partition>, ProduceFailure> {
         let partition =
-            common::hosted_by_id(&broker.context, self.id, self.partition_count, index)?;
+            topics::hosted_by_id(&broker.context, self.id, self.partition_count, index)?;
         self.refusal.clone().map_or(Ok(()), Err)?;
         read_only::check_write(broker, call, image, partition.topic_partition())?;
         Ok(partition)
@@ -135,9 +134,9 @@ fn authorize(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Top
     if !call.access.may_write(&name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let may_write_internal = common::may_write_internal(call.client_id.as_ref())
+    let may_write_internal = topics::may_write_internal(call.client_id.as_ref())
         && ![SCHEMAS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str());
-    if common::is_internal(name.as_str()) && !may_write_internal {
+    if topics::is_internal(name.as_str()) && !may_write_internal {
         return Err(ErrorCode::InvalidTopicException);
     }
     Ok(name)

@@ -29,7 +29,7 @@ const STEP_BYTES: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Job {
+pub(crate) struct Job {
     /// The codec to convert to, with its level.
     target: Option<(Compression, i32)>,
     record_bytes_max: Option<usize>,
@@ -38,10 +38,10 @@ pub(super) struct Job {
 
 /// What a topic's configs say about the batches that it stores.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct StorageRules(Job);
+pub(crate) struct StorageRules(Job);
 
 impl StorageRules {
-    pub(super) fn of(layers: &ConfigLayers<'_>) -> Self {
+    pub(crate) fn of(layers: &ConfigLayers<'_>) -> Self {
         let size = |value| usize::try_from(value).unwrap_or(0);
         let target = match topic::COMPRESSION_TYPE.get(layers).as_str() {
             "uncompressed" => Some((Compression::None, 0)),
@@ -59,7 +59,7 @@ impl StorageRules {
     }
 
     /// `None` if the batch is stored as it is.
-    pub(super) fn job(self, batch: &Incoming) -> Option<Job> {
+    pub(crate) fn job(self, batch: &Incoming) -> Option<Job> {
         let source = batch.header().ok()?.compression().ok()?;
         let target = self.0.target.filter(|(codec, _)| *codec != source);
         let record_bytes_max = self.0.record_bytes_max.filter(|_| source != Compression::None);
@@ -79,7 +79,7 @@ fn rejected(code: ErrorCode, message: String) -> ProduceFailure {
 
 impl Job {
     /// Returns the batch as the topic stores it.
-    pub(super) async fn apply(
+    pub(crate) async fn apply(
         self,
         batch: &Bytes,
         decoder: Decoder<'_>,

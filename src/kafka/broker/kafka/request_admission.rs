@@ -6,7 +6,7 @@
 //! wait for them. They cannot deadlock on each other, because one may always exceed their share.
 
 use super::fair_budget::FairBudget;
-use crate::limits::quorum::FRAME_STEP_MS_MAX;
+use crate::limits::memory::FRAME_STEP_MS_MAX;
 use purlin_base::env::budget::{Budget, Lease};
 
 use std::time::Duration;

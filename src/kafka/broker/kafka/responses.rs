@@ -10,7 +10,7 @@
 //! estimate never waits.
 
 use super::fair_budget::FairBudget;
-use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
+use crate::limits::memory::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
 use purlin_base::env::budget::{Budget, Lease};
 
 /// A reader may count as slow if, at its current rate, the rest of the write needs more than this

@@ -4,7 +4,7 @@
 //! gets an error of its own, and the other partitions are served.
 
 use super::batch_size::BatchSizes;
-use crate::limits::quorum::FRAME_STEP_BYTES;
+use crate::limits::memory::FRAME_STEP_BYTES;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use purlin_base::protocol::ApiKey;
 use purlin_base::protocol::records::BatchHeader;

@@ -21,63 +21,63 @@ const ADMIN_WAIT_MS_MAX: i32 = 120_000;
 
 /// Topics that belong to the cluster itself: clients may read them, not write them, and asking
 /// about them never creates them.
-pub(super) const INTERNAL_TOPICS: [&str; 4] =
+pub(crate) const INTERNAL_TOPICS: [&str; 4] =
     [OFFSETS_TOPIC, "__transaction_state", SHARE_STATE_TOPIC, SCHEMAS_TOPIC];
 
 /// The topic of the Raft log in Kafka; nobody may have a topic of that name.
-pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
+pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The client id under which Kafka's own tools write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
 /// How often a request polls a partition that has no capacity for another watcher.
-pub(super) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest wait for a node to open the partitions that it was assigned.
 const OWNER_WAIT: Duration = Duration::from_secs(2);
 
 /// Every operation that exists on a topic, as bits (KIP-430): read, write, create, delete, alter,
 /// describe, describe configs, alter configs. Without access control everything is allowed.
-pub(super) const TOPIC_OPERATIONS: i32 =
+pub(crate) const TOPIC_OPERATIONS: i32 =
     1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Every operation that exists on the cluster: create, alter, describe, cluster action, describe
 /// configs, alter configs, idempotent write.
-pub(super) const CLUSTER_OPERATIONS: i32 =
+pub(crate) const CLUSTER_OPERATIONS: i32 =
     1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 
 /// Whether a topic belongs to the cluster itself.
-pub(super) fn is_internal(name: &str) -> bool {
+pub(crate) fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
 /// Whether only its coordinator may create a topic, and nobody may delete it: schema ids and share
 /// tokens would be issued again.
-pub(super) fn is_protected(name: &str) -> bool {
+pub(crate) fn is_protected(name: &str) -> bool {
     [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
 }
 
 /// Whether this client may write to an internal topic.
-pub(super) fn may_write_internal(client_id: Option<&Str>) -> bool {
+pub(crate) fn may_write_internal(client_id: Option<&Str>) -> bool {
     client_id.is_some_and(|id| id.as_str() == ADMIN_CLIENT_ID)
 }
 
 /// What one request has appended to one topic.
 #[derive(Debug, Default)]
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     records: u64,
     bytes: u64,
 }
 
 impl Traffic {
-    pub(super) fn add(&mut self, appended: &Appended, bytes: u64) {
+    pub(crate) fn add(&mut self, appended: &Appended, bytes: u64) {
         if !appended.duplicate {
             self.records += appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
             self.bytes += bytes;
         }
     }
 
-    pub(super) fn record(self, topic: &TopicName) {
+    pub(crate) fn record(self, topic: &TopicName) {
         if self.records > 0 {
             purlin_base::metrics::produced(topic.as_str(), self.records, self.bytes);
         }
@@ -85,12 +85,12 @@ impl Traffic {
 }
 
 /// A partition by name, if the name could be a topic's at all.
-pub(super) fn topic_partition(name: &str, index: PartitionIndex) -> Option<TopicPartition> {
+pub(crate) fn topic_partition(name: &str, index: PartitionIndex) -> Option<TopicPartition> {
     Some(TopicPartition::new(TopicName::new(name).ok()?, index))
 }
 
 /// The local replica of a partition, or the error that makes the client look elsewhere.
-pub(super) fn hosted(
+pub(crate) fn hosted(
     context: &Context,
     image: &Image,
     partition: &TopicPartition,
@@ -100,7 +100,7 @@ pub(super) fn hosted(
 }
 
 /// As [`hosted`], for a topic that is resolved already.
-pub(super) fn hosted_in(
+pub(crate) fn hosted_in(
     context: &Context,
     topic: &Topic,
     index: PartitionIndex,
@@ -109,7 +109,7 @@ pub(super) fn hosted_in(
 }
 
 /// Finds the local replica by topic id, because a deleted topic of the same name may still be here.
-pub(super) fn hosted_by_id(
+pub(crate) fn hosted_by_id(
     context: &Context,
     id: TopicId,
     partition_count: usize,
@@ -122,7 +122,7 @@ pub(super) fn hosted_by_id(
 }
 
 /// As [`hosted`], for a name from a request.
-pub(super) fn hosted_by_name(
+pub(crate) fn hosted_by_name(
     context: &Context,
     image: &Image,
     name: &str,
@@ -133,7 +133,7 @@ pub(super) fn hosted_by_name(
 }
 
 /// When a request that waits for an effect gives up, whatever its client asks for.
-pub(super) fn admin_deadline(timeout_ms: i32) -> Instant {
+pub(crate) fn admin_deadline(timeout_ms: i32) -> Instant {
     let wait_ms = timeout_ms.clamp(0, ADMIN_WAIT_MS_MAX).unsigned_abs();
     Instant::now() + Duration::from_millis(u64::from(wait_ms))
 }
@@ -155,7 +155,7 @@ async fn until_led(partition: &Partition, deadline: Instant) {
 
 /// Waits until the leaders of these topics' partitions serve them, or have failed to open them. A
 /// wait that runs out is no error: the topic is there, and clients look again.
-pub(super) async fn until_served(context: &Context, names: &[String], deadline: Instant) {
+pub(crate) async fn until_served(context: &Context, names: &[String], deadline: Instant) {
     let image = context.metadata.image();
     let applied_count = image.applied_count();
     let mut own = Vec::new();

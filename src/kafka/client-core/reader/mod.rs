@@ -15,6 +15,7 @@
 
 mod epochs;
 mod failure;
+mod quota;
 mod request;
 mod response;
 
@@ -22,5 +23,6 @@ pub use epochs::{
     EPOCH_JUMP, EpochEnd, epoch_end_request, epoch_ends, epoch_row, is_epoch_jump, needs_validation,
 };
 pub use failure::{Failure, is_transient};
+pub use quota::{Quota, THROTTLED_MAX};
 pub use request::{FETCH_BY_NAME, TopicNaming, copier_fetch_request, fetch_request, fetch_row};
 pub use response::{PartitionStatus, Response, send};

@@ -3,15 +3,16 @@
 //! A broker gives a reader that is over its quota no records, and mutes the connection for the time
 //! that it names. That is no failure, so it does not count against the time for retries.
 
+use super::request::TopicNaming;
+use super::response;
+use crate::Error;
+use crate::cluster::{Cluster, Purpose};
+use crate::error::check;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
 use purlin_base::types::NodeId;
-use purlin_client_core::Error;
-use purlin_client_core::cluster::{Cluster, Purpose};
-use purlin_client_core::error::check;
-use purlin_client_core::reader::{self, TopicNaming};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +98,7 @@ async fn send(
     let naming = TopicNaming::for_topics(request.topics.iter().map(|topic| topic.topic_id));
     let timeout = Duration::from_millis(cluster.options().request_timeout_ms);
     let connection = cluster.connection(node, Purpose::Fetch).await?;
-    let response = reader::send(cluster, &connection, request, naming, timeout, Vec::new).await?;
+    let response = response::send(cluster, &connection, request, naming, timeout, Vec::new).await?;
     check(response.error_code(), None, what)?;
     let delay = response.throttle();
     Ok((response.into_only_partition(), delay))

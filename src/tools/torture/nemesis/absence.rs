@@ -6,9 +6,9 @@
 //! - The cluster need not serve while it waits, and no node is expected to be ready then.
 
 use super::death::TIMEOUT_MS;
-use super::divergence::Victim;
 use super::health::ADVICE_EVERY;
 use super::testbed::{HOLD_MIN, Testbed};
+use super::victim::Victim;
 use super::{corrupt, rollback};
 use crate::chance::take;
 use crate::check::STALL_MAX;

@@ -7,10 +7,10 @@
 //! - Stored data is lost only if another replica was in sync when the outage began.
 
 use super::absence::Absences;
-use super::divergence::Victim;
 use super::links::{self, LinkFaults};
 use super::minority::Isolated;
 use super::testbed::{FULL_DISK_BYTES, HOLD_MIN, SYNC_MAX, Testbed};
+use super::victim::Victim;
 use super::{FaultKind, Scenario, corrupt};
 use crate::check::UNHEALTHY;
 use crate::site::Error;

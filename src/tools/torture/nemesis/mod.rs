@@ -22,7 +22,6 @@ mod bucket;
 mod composed;
 mod corrupt;
 mod death;
-mod divergence;
 mod health;
 mod kinds;
 mod links;
@@ -33,12 +32,13 @@ mod scenario;
 mod single;
 mod targets;
 mod testbed;
+mod victim;
 
-pub(super) use divergence::victim_index;
 pub use kinds::FaultKind;
 pub use scenario::Scenario;
 pub use targets::Who;
 pub(super) use testbed::Plan;
+pub(super) use victim::victim_index;
 
 use crate::chance::take;
 use crate::check::{ALL, UNSYNCED};

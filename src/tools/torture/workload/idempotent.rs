@@ -13,7 +13,7 @@ use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::protocol::messages::produce::{ProduceRequest, ProduceResponse};
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
-use purlin_client_core::requests::{self, check};
+use purlin_client_core::requests::check;
 use purlin_client_core::{Cluster, Error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -265,7 +265,13 @@ pub(super) async fn send_request(
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
-    purlin_client_core::writer::single_partition_request(topic, id, partition, batch, CLIENT_TIMEOUT_MS as i32)
+    purlin_client_core::writer::single_partition_request(
+        topic,
+        id,
+        partition,
+        batch,
+        CLIENT_TIMEOUT_MS as i32,
+    )
 }
 
 /// The error code and the base offset in the response to a [`request`].

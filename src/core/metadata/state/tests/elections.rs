@@ -158,7 +158,7 @@ fn a_drained_broker_hands_its_leaderships_over_keeps_its_replicas_and_gets_them_
     script.by_hand("t", &[&[1, 2], &[2, 1]], &[]);
     script.by_hand("single", &[&[1]], &[]);
     script.drain(1, true);
-    assert!(script.state.is_draining(NodeId(1)));
+    assert!(script.state.broker_flags(NodeId(1)).is_draining());
     assert_eq!(script.show("t", 0), "1,2 / 1,2 /  / 2 @ 1.1");
     assert_eq!(script.show("single", 0), "1 / 1 /  / 1 @ 0.0", "nobody else can");
     let preferred = elect(&mut script, ElectionKind::Preferred, Some(&[("t", 0)]));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::kafka::frame::FrameOptions;
-use crate::kafka::intake::RequestAdmission;
+use crate::kafka::request_admission::RequestAdmission;
 use purlin_base::env::{shutdown, spawn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -309,7 +309,7 @@ fn a_stalled_request_holds_only_what_it_has_sent() {
             held()
         })
     };
-    assert_eq!(held(), MIB + limits::quorum::FRAME_STEP_BYTES);
+    assert_eq!(held(), MIB + limits::memory::FRAME_STEP_BYTES);
     assert!(purlin_base::types::mutant::Mutant::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
 }
 

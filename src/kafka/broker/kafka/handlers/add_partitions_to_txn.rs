@@ -1,9 +1,9 @@
 //! AddPartitionsToTxn: adds all partitions of a transaction's request, or none.
 
-use super::{common, groups, transactions};
+use super::{groups, transactions};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::writability;
+use crate::kafka::{topics, writability};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::add_partitions_to_txn::{
@@ -21,7 +21,7 @@ const ABORTABLE_SINCE: i16 = 5;
 
 /// Whether clients are barred from adding this topic, whatever their rights.
 pub(in crate::kafka) fn is_forbidden_topic(version: i16, topic: &str) -> bool {
-    version < BATCHED_SINCE && common::is_internal(topic)
+    version < BATCHED_SINCE && topics::is_internal(topic)
 }
 
 /// Handles the request.
@@ -60,7 +60,7 @@ async fn add(
     let image = broker.context.metadata.image();
     let version = call.version;
     let known = |topic: &AddPartitionsToTxnTopic, index| {
-        common::topic_partition(&topic.name, index).filter(|name| {
+        topics::topic_partition(&topic.name, index).filter(|name| {
             image.partition(name).is_some() && !is_forbidden_topic(version, &topic.name)
         })
     };

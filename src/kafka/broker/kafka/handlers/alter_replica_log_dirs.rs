@@ -13,7 +13,7 @@ use purlin_base::protocol::messages::alter_replica_log_dirs::{
 };
 use purlin_base::types::PartitionIndex;
 
-use super::common;
+use crate::kafka::topics;
 
 /// Handles the request.
 pub(in crate::kafka) async fn handle(
@@ -52,7 +52,7 @@ fn check_move(broker: &Broker, name: &str, index: PartitionIndex, is_ours: bool)
         return ErrorCode::LogDirNotFound;
     }
     let image = broker.context.metadata.image();
-    match common::hosted_by_name(&broker.context, &image, name, index) {
+    match topics::hosted_by_name(&broker.context, &image, name, index) {
         Ok(_) => ErrorCode::None,
         // The tool plans moves for replicas that are still to come, and asks again on this code.
         Err(_) => ErrorCode::ReplicaNotAvailable,

@@ -4,10 +4,10 @@ mod ends;
 
 use std::collections::HashMap;
 
-use super::{common, mutations};
+use super::mutations;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
+use crate::kafka::{errors, topics};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
@@ -24,7 +24,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let deadline = common::admin_deadline(request.timeout_ms);
+    let deadline = topics::admin_deadline(request.timeout_ms);
     let mut times_named: HashMap<&str, usize> = HashMap::new();
     for topic in &request.topics {
         *times_named.entry(&topic.name).or_default() += 1;
@@ -40,7 +40,7 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::InvalidRequest,
                 Some("the topic is named more than once in the request"),
             )),
-            Some(_) if common::is_internal(&topic.name) => rows.push(row(
+            Some(_) if topics::is_internal(&topic.name) => rows.push(row(
                 &topic.name,
                 ErrorCode::InvalidPartitions,
                 Some("state is found by the number of partitions of an internal topic, so it cannot change"),
@@ -61,7 +61,7 @@ pub(in crate::kafka) async fn handle(
         }
         rows.extend(create(broker, wanted, request.validate_only).await);
         if !request.validate_only {
-            common::until_served(&broker.context, &names, deadline).await;
+            topics::until_served(&broker.context, &names, deadline).await;
         }
     }
     CreatePartitionsResponse { results: rows, ..Default::default() }

@@ -4,10 +4,10 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_settings::broker::NUM_PARTITIONS;
 use std::collections::HashMap;
 
-use super::{common, mutations};
+use super::mutations;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
+use crate::kafka::{errors, topics};
 use purlin_base::env::rng;
 use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
@@ -34,7 +34,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let deadline = common::admin_deadline(request.timeout_ms);
+    let deadline = topics::admin_deadline(request.timeout_ms);
     let mut times_named: HashMap<&str, usize> = HashMap::new();
     for topic in &request.topics {
         *times_named.entry(&topic.name).or_default() += 1;
@@ -51,8 +51,8 @@ pub(in crate::kafka) async fn handle(
                 "the topic is named more than once in the request",
             )),
             Some(_)
-                if &*topic.name == common::CLUSTER_METADATA_TOPIC
-                    || common::is_protected(&topic.name) =>
+                if &*topic.name == topics::CLUSTER_METADATA_TOPIC
+                    || topics::is_protected(&topic.name) =>
             {
                 rows.push(failed(
                     &topic.name,
@@ -72,7 +72,7 @@ pub(in crate::kafka) async fn handle(
         let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
         rows.extend(create(broker, wanted, request.validate_only).await);
         if !request.validate_only {
-            common::until_served(&broker.context, &names, deadline).await;
+            topics::until_served(&broker.context, &names, deadline).await;
         }
     }
     CreateTopicsResponse { topics: rows, ..Default::default() }

@@ -7,13 +7,12 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::common;
-use super::saving::{UnsavedRecords, image_for_deletion};
+use super::save_before_delete::{UnsavedRecords, image_for_deletion};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
 use crate::kafka::tiered_storage::Removal;
 use crate::kafka::view::View;
+use crate::kafka::{errors, topics};
 use purlin_admin_api::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use purlin_base::env::spawn;
 use purlin_base::protocol::ErrorCode;
@@ -41,7 +40,7 @@ pub(in crate::kafka) async fn handle(
     });
     broker.context.roles().hold(roles).await;
     let image = image_for_deletion(broker).await;
-    let deadline = common::admin_deadline(request.timeout_ms);
+    let deadline = topics::admin_deadline(request.timeout_ms);
     let mut checks = Vec::new();
     for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
         let checked = partitions.iter().map(|requested| check(broker, &image, name, requested));
@@ -120,14 +119,14 @@ fn check(
     name: &str,
     requested: &DeleteRecordsPartition,
 ) -> Result<Deletion, ErrorCode> {
-    if common::is_internal(name) {
+    if topics::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
     if image.state().read_only_reason(name).is_some() || protection(image, name).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }
     let partition =
-        common::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
+        topics::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
     let deletion = partition.history().check_deletion(requested.offset);
     let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;
     Ok(Deletion { partition, upto, leader_epoch })
@@ -208,7 +207,7 @@ async fn delete(
             return Err(ErrorCode::RequestTimedOut);
         }
         // Poll as well, because a replica may go offline during the wait, which wakes nobody.
-        let until = deadline.min(now + common::UNWATCHED_POLL_INTERVAL);
+        let until = deadline.min(now + topics::UNWATCHED_POLL_INTERVAL);
         let _ = timeout_at(until, wake.notified()).await;
     }
 }

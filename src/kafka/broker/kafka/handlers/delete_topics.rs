@@ -3,12 +3,12 @@
 use purlin_settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
-use super::saving::{UnsavedRecords, image_for_deletion};
-use super::{common, mutations};
+use super::mutations;
+use super::save_before_delete::{UnsavedRecords, image_for_deletion};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
 use crate::kafka::tiered_storage::Removal;
+use crate::kafka::{errors, topics};
 use purlin_admin_api::tags::UNSAVED_TAG;
 use purlin_base::protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
@@ -77,7 +77,7 @@ pub(in crate::kafka) async fn handle(
         let protection = topic.and_then(|topic| image.state().deletion_refusal(&topic.name));
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
-        } else if topic.is_some_and(|topic| common::is_protected(topic.name.as_str())) {
+        } else if topic.is_some_and(|topic| topics::is_protected(topic.name.as_str())) {
             (ErrorCode::InvalidRequest, "this topic belongs to the cluster and cannot be deleted")
         } else if let Some(refusal) = &protection {
             (errors::refusal_code(refusal.kind), refusal.message.as_str())

@@ -16,7 +16,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
 use purlin_metadata::state;
 
-use super::common;
+use crate::kafka::topics;
 
 /// Endpoints of brokers.
 const BROKERS: i8 = 1;
@@ -110,7 +110,7 @@ fn describe(
         brokers: rows.collect(),
         controller_id,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            common::CLUSTER_OPERATIONS
+            topics::CLUSTER_OPERATIONS
         } else {
             i32::MIN
         },

@@ -1,9 +1,8 @@
 //! DescribeProducers: the producers that this node's replica of a partition remembers (KIP-664).
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
+use crate::kafka::{errors, topics};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
@@ -54,7 +53,7 @@ fn producers(
     index: PartitionIndex,
 ) -> Result<Vec<ActiveProducer>, ErrorCode> {
     TopicName::new(name).map_err(|_| ErrorCode::InvalidTopicException)?;
-    let partition = common::hosted_by_name(&broker.context, image, name, index)?;
+    let partition = topics::hosted_by_name(&broker.context, image, name, index)?;
     match partition.producers() {
         // `kafka-transactions --broker-id` asks followers too, to find a replica that differs.
         Err(Error::NotLeader) => {

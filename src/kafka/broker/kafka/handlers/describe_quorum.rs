@@ -1,10 +1,10 @@
 //! DescribeQuorum: the Raft group behind the metadata, as its leader sees it (KIP-595, KIP-836,
 //! KIP-853). A node that is not the controller asks the controller.
 
-use super::common::CLUSTER_METADATA_TOPIC;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors;
+use crate::kafka::topics::CLUSTER_METADATA_TOPIC;
 use purlin_base::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDescription,
     ReplicaState, TopicDescription,

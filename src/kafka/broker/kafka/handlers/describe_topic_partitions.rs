@@ -3,9 +3,9 @@
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::topics;
 use crate::kafka::view::View;
 use crate::limits;
 use purlin_base::protocol::messages::describe_topic_partitions::{
@@ -134,8 +134,8 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(Str::from(name)),
-        is_internal: common::is_internal(name),
-        topic_authorized_operations: common::TOPIC_OPERATIONS,
+        is_internal: topics::is_internal(name),
+        topic_authorized_operations: topics::TOPIC_OPERATIONS,
         ..Default::default()
     }
 }
@@ -147,9 +147,9 @@ fn found(
     DescribeTopicPartitionsResponseTopic {
         name: Some(Str::from(topic.name.as_str())),
         topic_id: topic.id,
-        is_internal: common::is_internal(topic.name.as_str()),
+        is_internal: topics::is_internal(topic.name.as_str()),
         partitions,
-        topic_authorized_operations: common::TOPIC_OPERATIONS,
+        topic_authorized_operations: topics::TOPIC_OPERATIONS,
         ..Default::default()
     }
 }

@@ -5,11 +5,11 @@
 //! first removes repeated names, which Kafka would answer again. A response that turns out larger
 //! than its estimate is charged as a `measured` one is.
 
-use super::common;
 use super::describe_configs::{merge_repeats, resource_bytes};
 use super::repeats::{NamedPartitions, keep_first};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::topics;
 use crate::limits::DESCRIBE_PARTITIONS_MAX;
 use purlin_admin_api::tags::{MEMBERSHIP_TAG, REBALANCE_TAG};
 use purlin_base::protocol::Str;
@@ -128,7 +128,7 @@ pub(in crate::kafka) fn describe_producers(
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             rows += 1;
-            if let Ok(hosted) = common::hosted_by_name(&broker.context, &image, &topic.name, *index)
+            if let Ok(hosted) = topics::hosted_by_name(&broker.context, &image, &topic.name, *index)
             {
                 rows += hosted.inspect_log(|log| log.producer_state().memory()).0;
             }

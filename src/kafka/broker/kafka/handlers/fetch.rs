@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
@@ -23,9 +22,8 @@ use crate::kafka::fetch_session::{
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
 use crate::kafka::outcome::Outcome;
-use crate::kafka::tiered_storage;
 use crate::kafka::view::NodeAddress;
-use crate::kafka::{errors, read_only};
+use crate::kafka::{errors, read_only, tiered_storage, topics};
 use crate::limits;
 use purlin_admin_api::tags::{COPIER_TAG, KNOWN_PARTITIONS_TAG};
 use purlin_base::env::budget::Lease;
@@ -41,8 +39,8 @@ use purlin_security::access::QuotaKind;
 use purlin_storage::Part;
 use purlin_storage::compact::occupied::Audience;
 
-mod nearby;
 mod pass;
+mod preferred_replica;
 mod read;
 
 use pass::Pass;
@@ -334,7 +332,7 @@ async fn fetch(
         let until = match pass.watch() {
             true if rack.is_empty() => deadline,
             true => deadline.min(Instant::now() + LOOK_EVERY),
-            false => deadline.min(Instant::now() + common::UNWATCHED_POLL_INTERVAL),
+            false => deadline.min(Instant::now() + topics::UNWATCHED_POLL_INTERVAL),
         };
         tokio::select! {
             biased;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::{common, transactions};
+use super::transactions;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::read_only::{self, Mode};
+use crate::kafka::topics;
 use crate::kafka::view::{NodeAddress, View};
 use crate::limits::GROUP_TOPIC_WAIT_MS;
 use purlin_base::protocol::messages::find_coordinator::{
@@ -71,7 +72,7 @@ async fn ensure_topic(broker: &Broker) {
     match context.coordinators.ensure_topic().await {
         Ok(()) => {
             let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
-            common::until_served(context, &[OFFSETS_TOPIC.to_owned()], deadline).await;
+            topics::until_served(context, &[OFFSETS_TOPIC.to_owned()], deadline).await;
         }
         Err(error) => purlin_base::info!(%error, "the offsets topic could not be made yet"),
     }

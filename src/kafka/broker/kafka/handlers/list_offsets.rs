@@ -7,12 +7,11 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
+use crate::kafka::{errors, topics};
 use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::list_offsets::{
@@ -97,7 +96,7 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
 /// Adds the compaction horizon and tombstones as tagged fields. Backups and keyed sinks use them to
 /// learn whether compaction has overtaken them.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
-    let hosted = common::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
+    let hosted = topics::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
     let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };
     if let Some((horizon, tombstones)) =
         partition.history().horizon().zip(partition.history().tombstones())
@@ -139,7 +138,7 @@ async fn look_up(
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition =
-        common::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
+        topics::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
     let pools = &broker.hooks.pools;
     let _turn = match spec {
         OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use super::mutations;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::read_only::Mode;
+use crate::kafka::topics::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::kafka::view::View;
 use purlin_admin_api::tags::NO_QUORUM_TAG;
 use purlin_base::env::{rng, spawn};
@@ -213,7 +213,7 @@ impl Lookup<'_> {
         }
         // Internal topics are made by their coordinators, with configs of their own.
         let creates =
-            may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC;
+            may_create && !topics::is_internal(name) && name != topics::CLUSTER_METADATA_TOPIC;
         if creates && !access.may_create_topic(name) {
             return failed(topic, ErrorCode::TopicAuthorizationFailed);
         }
@@ -244,7 +244,7 @@ impl Lookup<'_> {
         MetadataResponseTopic {
             name: Some(Str::from(topic.name.as_str())),
             topic_id: topic.id,
-            is_internal: common::is_internal(topic.name.as_str()),
+            is_internal: topics::is_internal(topic.name.as_str()),
             partitions: rows.collect(),
             ..Default::default()
         }
@@ -281,7 +281,7 @@ fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataRespon
         error_code,
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
-        is_internal: topic.name.as_deref().is_some_and(common::is_internal),
+        is_internal: topic.name.as_deref().is_some_and(topics::is_internal),
         ..Default::default()
     }
 }

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
 use crate::kafka::tiered_storage::FETCH_WAIT_MS;
+use crate::kafka::{errors, topics};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
@@ -72,7 +71,7 @@ async fn look_up(
     requested: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let partition = common::hosted_by_name(&broker.context, image, name, requested.partition)?;
+    let partition = topics::hosted_by_name(&broker.context, image, name, requested.partition)?;
     if let Some(end) = image
         .state()
         .upstream_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)

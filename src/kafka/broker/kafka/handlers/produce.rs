@@ -9,7 +9,6 @@
 mod parts;
 mod redirect;
 mod schemas;
-pub(in crate::kafka) mod targets;
 mod verify;
 
 use purlin_storage::{Incoming, KeyError, Keys, batch_flushes, yield_for};
@@ -22,13 +21,14 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::time::Instant;
 
-use super::common::Traffic;
 use super::restore;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::kafka::outcome::Outcome;
+use crate::kafka::produce_targets::{TOPIC_IDS_SINCE, Target};
+use crate::kafka::topics::Traffic;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use parts::Parts;
@@ -49,7 +49,6 @@ use purlin_replication::partition::{self, Acks, Appended, Group, Written};
 use purlin_security::access::{Operation, QuotaKind, Resource};
 use redirect::Redirect;
 use std::cmp::Ordering;
-use targets::{TOPIC_IDS_SINCE, Target};
 use verify::Verified;
 
 /// By about this factor, gzip and zstd shrink a batch of text.

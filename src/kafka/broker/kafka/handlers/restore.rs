@@ -10,13 +10,13 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::kafka::outcome::Outcome;
 use crate::kafka::tiered_storage::TierError;
+use crate::kafka::topics;
 use crate::limits;
 use purlin_admin_api::tags::{ATTACH_TAG, RESTORE_TAG};
 use purlin_base::protocol::messages::produce::{
@@ -89,14 +89,14 @@ fn admit<'a>(
     if !(may(Operation::Write) && may(Operation::Alter)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
-    if common::is_internal(name.as_str())
+    if topics::is_internal(name.as_str())
         || image.running_restore(name).map(str::as_bytes) != restore_id(request)
     {
         let message = format!("topic '{name}' is not being restored from this snapshot");
         return Err(failure(ErrorCode::PolicyViolation, message));
     }
     let name = TopicPartition::new(name.clone(), data.index);
-    let partition = common::hosted(&broker.context, &image, &name)?;
+    let partition = topics::hosted(&broker.context, &image, &name)?;
     let batches = data.records.as_deref().unwrap_or_default();
     broker.hooks.pools.batch_sizes.check_whole(batches)?;
     Ok((partition, batches))
@@ -118,7 +118,7 @@ fn append(
         }
     })?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
-    let mut traffic = common::Traffic::default();
+    let mut traffic = topics::Traffic::default();
     traffic.add(&appended, batches.len() as u64);
     traffic.record(&partition.topic_partition().topic);
     let version = call.version;

@@ -1,9 +1,10 @@
 //! StreamsGroupHeartbeat, and the creation of an application's internal topics (KIP-1071).
 
-use super::{common, create_topics, groups};
+use super::{create_topics, groups};
 use crate::kafka::audit::{self, Audited as _};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::topics;
 use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -41,7 +42,7 @@ async fn heartbeat(
 ) -> Result<StreamsGroupHeartbeatResponse, Refusal> {
     groups::check_protocol(broker, "streams")?;
     let reserved = request.topology.iter().flat_map(Topology::topics).find(|topic| {
-        common::is_internal(topic) || topic.as_str() == common::CLUSTER_METADATA_TOPIC
+        topics::is_internal(topic) || topic.as_str() == topics::CLUSTER_METADATA_TOPIC
     });
     if let Some(name) = reserved {
         return Err(Refusal::new(

@@ -1,9 +1,8 @@
 //! What the handlers of the transaction APIs share.
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only;
+use crate::kafka::{read_only, topics};
 use crate::limits::GROUP_TOPIC_WAIT_MS;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_coordinator::limits::txn::ID_BYTES_MAX;
@@ -83,7 +82,7 @@ pub(super) async fn ensure_topic(broker: &Broker) {
     match transactions.ensure_topic().await {
         Ok(()) => {
             let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
-            common::until_served(context, &[TRANSACTIONS_TOPIC.to_owned()], deadline).await;
+            topics::until_served(context, &[TRANSACTIONS_TOPIC.to_owned()], deadline).await;
         }
         Err(error) => purlin_base::info!(%error, "the transaction state topic was not created yet"),
     }

@@ -1,10 +1,9 @@
 //! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Coordinators send their
 //! markers over the RPC port.
 
-use super::common;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::writability;
+use crate::kafka::{topics, writability};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
@@ -50,7 +49,7 @@ async fn write(
     topic: &str,
     index: PartitionIndex,
 ) -> ErrorCode {
-    let Some(name) = common::topic_partition(topic, index) else {
+    let Some(name) = topics::topic_partition(topic, index) else {
         return ErrorCode::UnknownTopicOrPartition;
     };
     if requested.producer_id.0 < 0 || !requested.producer_epoch.is_known() {

@@ -11,15 +11,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::super::common;
-use super::{Row, nearby};
+use super::{Row, preferred_replica};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::errors;
 use crate::kafka::fetch_session::{PartitionKey, PartitionRequest, TopicRef};
 use crate::kafka::fetch_watch::{FetchInputs, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
+use crate::kafka::{errors, topics};
 use purlin_base::env::budget::Lease;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{
@@ -252,7 +251,7 @@ impl Reader<'_> {
         let state = topic.and_then(|topic| topic.partition(key.1));
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition);
         let partition =
-            match topic.and_then(|topic| common::hosted_in(&self.broker.context, topic, key.1)) {
+            match topic.and_then(|topic| topics::hosted_in(&self.broker.context, topic, key.1)) {
                 Ok(partition) => partition,
                 Err(code) => return self.failed(image, key, &name, wanted, code),
             };
@@ -484,7 +483,12 @@ impl Reader<'_> {
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
-        !nearby::serves(view, state, can_return, partition.health().has_lost_its_leader())
+        !preferred_replica::serves(
+            view,
+            state,
+            can_return,
+            partition.health().has_lost_its_leader(),
+        )
     }
 
     /// The leader to name as the preferred replica. A client without a rack may ignore that field.
@@ -496,7 +500,7 @@ impl Reader<'_> {
     ) -> Option<NodeId> {
         let state = image.partition(name).filter(|_| !self.rack.is_empty())?;
         let view = View::of(&self.broker.context, self.call, image);
-        nearby::redirect_target(view, state, wanted.current_leader_epoch)
+        preferred_replica::redirect_target(view, state, wanted.current_leader_epoch)
     }
 
     /// Where the client's log diverges from ours, if the epoch of its last record says so
@@ -588,7 +592,8 @@ fn only_offsets(key: &PartitionKey, offsets: Offsets) -> Row {
 
 /// The racks of the replicas that clients of this listener can be sent to.
 fn racks(view: View<'_>, state: &state::Partition) -> BTreeMap<NodeId, String> {
-    let usable = state.replicas.iter().filter(|id| nearby::is_eligible(view, state, **id));
+    let usable =
+        state.replicas.iter().filter(|id| preferred_replica::is_eligible(view, state, **id));
     let known = usable.filter_map(|id| {
         let broker = view.image.broker(*id)?;
         view.endpoint(broker)?;
@@ -607,7 +612,7 @@ fn resolve<'a>(
         TopicRef::Name(name) => match image.topic_by_name(name) {
             Some(topic) => topic,
             None => {
-                let name = common::topic_partition(name, *index);
+                let name = topics::topic_partition(name, *index);
                 return Ok((name.ok_or(ErrorCode::UnknownTopicOrPartition)?, None));
             }
         },

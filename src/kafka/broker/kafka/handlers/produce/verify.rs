@@ -4,11 +4,12 @@
 //! A batch must not open a transaction that the coordinator does not know of: no marker would end
 //! it, and it would hold back the last stable offset.
 
-use super::targets::Target;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
-use crate::kafka::handlers::{common, transactions};
+use crate::kafka::handlers::transactions;
+use crate::kafka::produce_targets::Target;
+use crate::kafka::topics;
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::ProduceRequest;
@@ -142,7 +143,7 @@ fn transactional_batches(
     for topic in &request.topic_data {
         // Only coordinators write transactions to internal topics.
         let target = call.targets.resolve(broker, call, image, topic).ok();
-        let Some(target) = target.filter(|topic| !common::is_internal(topic.name.as_str())) else {
+        let Some(target) = target.filter(|topic| !topics::is_internal(topic.name.as_str())) else {
             continue;
         };
         for data in &topic.partition_data {
