@@ -32,6 +32,6 @@ pub mod version;
 
 pub use epochs::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use ids::{ClusterId, DirectoryId, IncarnationId, NodeId, PartitionIndex, ProducerId, TopicId};
-pub use names::{NameError, TopicName, TopicPartition};
+pub use names::{NameError, PartitionId, TopicName, TopicPartition};
 pub use offsets::{Offset, Sequence};
 pub use time::{DurationMs, TimestampMs};

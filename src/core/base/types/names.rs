@@ -1,6 +1,6 @@
-//! Names of topics, and the pair of topic and partition.
+//! Names of topics, and the two ways to identify a partition: by its topic's name, or by its id.
 
-use super::PartitionIndex;
+use super::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -129,9 +129,49 @@ impl fmt::Display for TopicPartition {
     }
 }
 
+/// A partition by the id of its topic, which tells a recreated topic from its predecessor.
+///
+/// Stored files and calls between nodes hold it as a pair, in JSON too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "(TopicId, PartitionIndex)", into = "(TopicId, PartitionIndex)")]
+pub struct PartitionId {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// The partition within it.
+    pub partition: PartitionIndex,
+}
+
+impl PartitionId {
+    /// Identifies one partition of a topic.
+    #[must_use]
+    pub const fn new(topic_id: TopicId, partition: PartitionIndex) -> Self {
+        Self { topic_id, partition }
+    }
+}
+
+impl From<(TopicId, PartitionIndex)> for PartitionId {
+    fn from((topic_id, partition): (TopicId, PartitionIndex)) -> Self {
+        Self { topic_id, partition }
+    }
+}
+
+impl From<PartitionId> for (TopicId, PartitionIndex) {
+    fn from(id: PartitionId) -> Self {
+        (id.topic_id, id.partition)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_id_is_stored_as_a_pair() {
+        let pair = (TopicId([7; 16]), PartitionIndex(3));
+        let stored = serde_json::to_string(&pair).unwrap();
+        assert_eq!(serde_json::to_string(&PartitionId::from(pair)).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<PartitionId>(&stored).unwrap(), pair.into());
+    }
 
     #[test]
     fn names_follow_kafkas_rules() {
