@@ -32,15 +32,15 @@ struct Target {
 }
 
 /// Why one attempt failed, which decides whether it may be repeated.
-enum Miss {
+enum AttemptError {
     /// The node can't be reached. Nothing was sent.
-    Unreached(Error),
+    Unreachable(Error),
     /// The call had no effect. The node that got it may have named the controller.
-    Again(Error, Option<Target>),
+    Retryable(Error, Option<Target>),
     /// The call may have taken effect.
-    Unclear(Error),
+    Indeterminate(Error),
     /// Another attempt would fail in the same way.
-    Final(Error),
+    Fatal(Error),
 }
 
 impl ControllerClient {
@@ -60,41 +60,41 @@ impl ControllerClient {
         );
         // A diverged node knows only the controller of its own history, which may be itself.
         let is_diverged = matches!(call, ControlCall::Diverged(_));
-        let mut named: Option<Target> = None;
-        let mut last = None;
+        let mut redirect: Option<Target> = None;
+        let mut last_error = None;
         // Set when the known controller is unreachable, so that the next attempt asks another node.
-        let mut around = false;
-        for tries in 0.. {
+        let mut bypass_controller = false;
+        for attempt in 0.. {
             if self.proposer.is_stopped() {
                 return Err(Error::Stopped);
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 break;
             }
-            let known = if around || is_diverged { None } else { self.proposer.controller() };
-            let node = known.or_else(|| self.somebody(tries));
-            let target = named.take().or(node.map(|node| Target { node, address: None }));
-            let miss = match target {
-                None => Miss::Unreached(self.proposer.not_controller()),
-                Some(target) => match self.send_once(&target, &call, left, repeatable).await {
+            let known_controller = if bypass_controller || is_diverged { None } else { self.proposer.controller() };
+            let node = known_controller.or_else(|| self.pick_other_node(attempt));
+            let target = redirect.take().or(node.map(|node| Target { node, address: None }));
+            let attempt_error = match target {
+                None => AttemptError::Unreachable(self.proposer.not_controller()),
+                Some(target) => match self.send_once(&target, &call, remaining, repeatable).await {
                     Ok(response) => return Ok(response),
-                    Err(miss) => miss,
+                    Err(attempt_error) => attempt_error,
                 },
             };
-            around = matches!(miss, Miss::Unreached(_)) && !around;
-            match miss {
-                Miss::Unreached(error) => last = Some(error),
-                Miss::Again(error, elsewhere) => {
-                    named = elsewhere.filter(|target| self.differs_from_known(target));
-                    last = Some(error);
+            bypass_controller = matches!(attempt_error, AttemptError::Unreachable(_)) && !bypass_controller;
+            match attempt_error {
+                AttemptError::Unreachable(error) => last_error = Some(error),
+                AttemptError::Retryable(error, leader_hint) => {
+                    redirect = leader_hint.filter(|target| self.differs_from_known(target));
+                    last_error = Some(error);
                 }
-                Miss::Unclear(error) if repeatable => last = Some(error),
-                Miss::Unclear(error) | Miss::Final(error) => return Err(error),
+                AttemptError::Indeterminate(error) if repeatable => last_error = Some(error),
+                AttemptError::Indeterminate(error) | AttemptError::Fatal(error) => return Err(error),
             }
-            tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS).min(left)).await;
+            tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS).min(remaining)).await;
         }
-        Err(last.unwrap_or_else(|| timeout(within)))
+        Err(last_error.unwrap_or_else(|| timeout(within)))
     }
 
     /// Whether the target differs from the controller and address that this node already knows.
@@ -106,7 +106,7 @@ impl ControllerClient {
 
     /// Asks `node` once to wait until its replicas reflect `applied_count` entries. Returns whether
     /// they do.
-    pub(crate) async fn query_taken_up(
+    pub(crate) async fn query_reconciled(
         &self,
         node: NodeId,
         applied_count: u64,
@@ -122,16 +122,16 @@ impl ControllerClient {
         &self,
         target: &Target,
         call: &ControlCall,
-        left: Duration,
+        remaining: Duration,
         repeatable: bool,
-    ) -> Result<ControlResponse, Miss> {
-        let one_call = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        // A proposal can't be made again once it was sent, so it gets all the time there is.
-        let time_limit = if repeatable { left.min(one_call) } else { left };
+    ) -> Result<ControlResponse, AttemptError> {
+        let call_limit = Duration::from_millis(CONTROL_CALL_MS_MAX);
+        // A proposal can't be made again once it was sent, so it gets all of the remaining time.
+        let time_limit = if repeatable { remaining.min(call_limit) } else { remaining };
         let response = if target.node == self.proposer.node_id {
             match tokio::time::timeout(time_limit, self.service.respond(call.clone())).await {
                 Ok(response) => response,
-                Err(_) => return Err(Miss::Unclear(timeout(time_limit))),
+                Err(_) => return Err(AttemptError::Indeterminate(timeout(time_limit))),
             }
         } else {
             self.send_to_other(target, call, time_limit, repeatable).await?
@@ -148,63 +148,63 @@ impl ControllerClient {
         call: &ControlCall,
         time_limit: Duration,
         repeatable: bool,
-    ) -> Result<ControlResponse, Miss> {
-        let unreached = || Miss::Unreached(self.proposer.not_controller());
+    ) -> Result<ControlResponse, AttemptError> {
+        let unreachable_error = || AttemptError::Unreachable(self.proposer.not_controller());
         let node = target.node;
         let address = target.address.clone().or_else(|| self.proposer.address(node));
-        let address = self.contacts.address(raft_id(node), &address.ok_or_else(unreached)?);
+        let address = self.contacts.address(raft_id(node), &address.ok_or_else(unreachable_error)?);
         // While nothing was sent, another controller may still be asked instead.
         let connecting = self.peers.connect(node, &address, time_limit);
         let connected = tokio::select! {
             connected = connecting => connected,
-            () = self.another_than(node) => {
-                return Err(Miss::Again(self.proposer.not_controller(), None));
+            () = self.wait_for_other_leader(node) => {
+                return Err(AttemptError::Retryable(self.proposer.not_controller(), None));
             }
         };
         if let Err(error) = connected {
             self.contacts.failed(raft_id(node), &address, &error);
             purlin_base::debug!(%node, %error, "the controller can't be reached");
-            return Err(unreached());
+            return Err(unreachable_error());
         }
         let payload = wire::pack(call);
         let response = tokio::select! {
             response = self.peers.control(node, &address, payload, time_limit) => response,
             // A paused controller would hold the call until its deadline.
-            () = self.another_than(node), if repeatable => {
-                return Err(Miss::Again(self.proposer.not_controller(), None));
+            () = self.wait_for_other_leader(node), if repeatable => {
+                return Err(AttemptError::Retryable(self.proposer.not_controller(), None));
             }
         };
         match response {
-            Ok(reply) => wire::unpack(&reply).map_err(|error| Miss::Unclear(unknown(&error))),
+            Ok(reply) => wire::unpack(&reply).map_err(|error| AttemptError::Indeterminate(unknown_outcome(&error))),
             Err(error) if error.is_certainly_not_done() => {
                 purlin_base::debug!(%node, %error, "the controller can't be reached");
-                Err(unreached())
+                Err(unreachable_error())
             }
-            Err(error) => Err(Miss::Unclear(unknown(&error))),
+            Err(error) => Err(AttemptError::Indeterminate(unknown_outcome(&error))),
         }
     }
 
     /// Picks another node for each attempt. If this node's address has changed, no leader can reach
     /// it, so it has to ask the others who the controller is.
-    fn somebody(&self, tries: usize) -> Option<NodeId> {
+    fn pick_other_node(&self, attempt: usize) -> Option<NodeId> {
         let membership = self.proposer.raft.membership();
         let members = membership.nodes().map(|(id, _)| node_id(*id));
         let image = self.proposer.publisher.image();
-        let mut all: Vec<NodeId> =
+        let mut candidates: Vec<NodeId> =
             members.chain(image.state().brokers().map(|broker| broker.id)).collect();
-        all.sort_dyn();
-        all.dedup();
-        all.retain(|node| *node != self.proposer.node_id);
-        all.get(tries.checked_rem(all.len())?).copied()
+        candidates.sort_dyn();
+        candidates.dedup();
+        candidates.retain(|node| *node != self.proposer.node_id);
+        candidates.get(attempt.checked_rem(candidates.len())?).copied()
     }
 
-    /// Waits until somebody else leads the group.
-    async fn another_than(&self, node: NodeId) {
+    /// Waits until a node other than `node` becomes the Raft leader.
+    async fn wait_for_other_leader(&self, node: NodeId) {
         let mut roles = self.proposer.raft.role_changes();
-        let before = self.proposer.raft.roles().current_leader;
+        let initial_leader = self.proposer.raft.roles().current_leader;
         loop {
             let leader = self.proposer.raft.roles().current_leader;
-            if leader.is_some_and(|leader| leader != raft_id(node) && Some(leader) != before) {
+            if leader.is_some_and(|leader| leader != raft_id(node) && Some(leader) != initial_leader) {
                 return;
             }
             if roles.changed().await.is_err() {
@@ -213,23 +213,24 @@ impl ControllerClient {
         }
     }
 
-    fn classify_failure(&self, node: NodeId, failure: Failure) -> Miss {
+    fn classify_failure(&self, node: NodeId, failure: Failure) -> AttemptError {
         let here = self.proposer.node_id;
         match failure {
             Failure::NotController { controller, ref address } => {
                 let address = address.clone();
-                let named = controller.map(|node| Target { node, address });
-                Miss::Again(failure.into_error(here), named)
+                let redirect = controller.map(|node| Target { node, address });
+                AttemptError::Retryable(failure.into_error(here), redirect)
             }
             // This node's own shutdown is final. After another node's, a new controller is elected.
-            Failure::Stopped if self.proposer.is_stopped() => Miss::Final(Error::Stopped),
-            Failure::Stopped => Miss::Again(failure.into_error(here), None),
-            // The failure is that node's, so the caller must not take this node for broken.
-            Failure::Broken(what) if node != here => Miss::Unclear(Error::Unknown(what)),
+            Failure::Stopped if self.proposer.is_stopped() => AttemptError::Fatal(Error::Stopped),
+            Failure::Stopped => AttemptError::Retryable(failure.into_error(here), None),
+            // The failure is that node's, so the caller must not conclude that this node has
+            // failed.
+            Failure::Broken(what) if node != here => AttemptError::Indeterminate(Error::Unknown(what)),
             Failure::Overloaded | Failure::TooLarge { .. } | Failure::Broken(_) => {
-                Miss::Final(failure.into_error(here))
+                AttemptError::Fatal(failure.into_error(here))
             }
-            Failure::Timeout(_) | Failure::Unknown(_) => Miss::Unclear(failure.into_error(here)),
+            Failure::Timeout(_) | Failure::Unknown(_) => AttemptError::Indeterminate(failure.into_error(here)),
         }
     }
 }
@@ -238,6 +239,6 @@ fn timeout(within: Duration) -> Error {
     Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn unknown(error: &purlin_rpc::Error) -> Error {
+fn unknown_outcome(error: &purlin_rpc::Error) -> Error {
     Error::Unknown(error.to_string())
 }

@@ -2,11 +2,11 @@
 //! [`Preparation`] decides, and this module makes the calls.
 //!
 //! Nothing of a handover is stored before its entry. If its controller fails or its proposal is
-//! dropped, the leaders' seals expire.
+//! dropped, the leaders' seals, which pause their writes, expire.
 //!
-//! Invariant: no other planned change is written between a proposal's last rehearsal and its commit.
+//! Invariant: no other planned change is written between a proposal's last dry run and its commit.
 
-use super::super::controller::proposer::{Proposer, Urgency, Written};
+use super::super::controller::proposer::{Proposer, HandoverMode, ProposalResult};
 use super::super::peers::Peers;
 use super::super::publisher::Publisher;
 use super::super::state::handover::preparation::{
@@ -35,9 +35,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The time limit of a preparation, including its waits for the lock.
 const HANDOVER_MAX: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
-/// For this long, a preferred election is tried again for the leaders that stayed.
+/// For this long, a preferred election is tried again for the leaders that did not move.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
-/// The pause before another attempt to move the leaders that stayed.
+/// The pause before another attempt to move the remaining leaders.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 /// Leaders that cannot be moved cause one warning in this many attempts.
 const ATTEMPTS_PER_WARNING: usize = 60;
@@ -47,7 +47,7 @@ pub(crate) const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX
 /// How often a drain is checked. Writes are paused meanwhile, so the interval adds to their pause.
 const POLL: Duration = Duration::from_millis(1);
 
-/// Both sides of the calls that drain leaders.
+/// Sends and serves the calls that drain partition leaders.
 #[derive(Debug)]
 pub(crate) struct Handovers {
     node_id: NodeId,
@@ -55,15 +55,15 @@ pub(crate) struct Handovers {
     peers: Arc<dyn Peers>,
     local: OnceLock<Arc<dyn LocalNode>>,
     /// Held from a proposal's last check until its commit, but not while leaders drain.
-    turn: Mutex<()>,
+    commit_lock: Mutex<()>,
     /// For each successor, the number of entries that its replicas are known to reflect.
-    taken_up: purlin_base::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
+    reconciled: purlin_base::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
 }
 
 impl Handovers {
     pub(crate) fn new(node_id: NodeId, publisher: Arc<Publisher>, peers: Arc<dyn Peers>) -> Self {
-        let (local, turn, taken_up) = Default::default();
-        Self { node_id, publisher, peers, local, turn, taken_up }
+        let (local, commit_lock, reconciled) = Default::default();
+        Self { node_id, publisher, peers, local, commit_lock, reconciled }
     }
 
     pub(crate) fn attach(&self, local: Arc<dyn LocalNode>) {
@@ -81,7 +81,7 @@ impl Handovers {
         let mut preparation = Preparation::default();
         let prepare = async {
             loop {
-                let turn = self.turn.lock().await;
+                let commit_lock = self.commit_lock.lock().await;
                 let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
                 self.publisher.wait_applied(log_end).await;
                 let image = self.publisher.image();
@@ -93,12 +93,12 @@ impl Handovers {
                 match preparation.next(elapsed_ms(began), image.state(), &due) {
                     Next::Query(leader_calls) => {
                         // The state may change meanwhile, and with it the successors.
-                        drop(turn);
+                        drop(commit_lock);
                         self.call_leaders(&mut preparation, began, &leader_calls).await;
                     }
                     Next::Write(approved_transfers) => {
                         warn_of_undrained(&preparation, &due);
-                        return Some((approved_transfers, turn));
+                        return Some((approved_transfers, commit_lock));
                     }
                 }
             }
@@ -152,10 +152,10 @@ impl Handovers {
         match calling.await.and_then(|payload| wire::unpack(&payload)) {
             Ok(ControlResponse::Approaching(responses)) => responses,
             Ok(ControlResponse::HandingOver(pending)) => {
-                let mut rest = BTreeSet::new();
-                rest.extend(pending);
+                let mut pending_transfers = BTreeSet::new();
+                pending_transfers.extend(pending);
                 let response = |transfer: &Transfer| {
-                    if rest.contains(transfer) { Readiness::Pending } else { Readiness::Ready }
+                    if pending_transfers.contains(transfer) { Readiness::Pending } else { Readiness::Ready }
                 };
                 transfers.iter().map(response).collect()
             }
@@ -203,10 +203,10 @@ impl Handovers {
     /// Tells the running nodes that this one stops, which the metadata will show as a failure.
     async fn announce_stop(&self) {
         let image = self.publisher.image();
-        let Some(own) = image.broker(self.node_id) else { return };
-        let call = ControlCall::Stopping(own.id, own.epoch);
+        let Some(local_broker) = image.broker(self.node_id) else { return };
+        let call = ControlCall::Stopping(local_broker.id, local_broker.epoch);
         let mut calls = Vec::new();
-        for peer in image.brokers().filter(|peer| peer.id != own.id && !peer.fenced) {
+        for peer in image.brokers().filter(|peer| peer.id != local_broker.id && !peer.fenced) {
             calls.push(self.peers.control(peer.id, &peer.rpc, wire::pack(&call), CALL_TIMEOUT));
         }
         // A peer that does not respond has failed, or has stopped too.
@@ -220,9 +220,9 @@ impl Handovers {
         spawn::blocking("stop of a peer", note).await;
     }
 
-    pub(crate) fn taken_up_by(&self, node: NodeId) -> Arc<Mutex<u64>> {
-        let mut all = self.taken_up.lock();
-        Arc::clone(all.entry(node).or_default())
+    pub(crate) fn reconciled_count_of(&self, node: NodeId) -> Arc<Mutex<u64>> {
+        let mut counts = self.reconciled.lock();
+        Arc::clone(counts.entry(node).or_default())
     }
 
     /// Drains the leaders that this stopping node is to succeed, for at most the collection's time.
@@ -262,22 +262,22 @@ fn warn_of_undrained(preparation: &Preparation, due: &DueTransfers) {
     }
 }
 
-/// Holds a preferred election. The partitions that are ready get their leaders at once, and the others
-/// are tried again for a while.
+/// Holds a preferred election. The partitions that are ready get their leaders at once, and the
+/// others are tried again for a while.
 pub(super) async fn elect_preferred(
     proposer: &Proposer,
     elect: ElectLeaders,
     within: Duration,
-) -> Result<Written, Error> {
+) -> Result<ProposalResult, Error> {
     let began = Instant::now();
     let mut written = proposer.write(Command::ElectLeaders(elect), within).await?;
     while let Response::ElectLeaders(results) = &mut written.response {
-        let stayed = still_electable(proposer.publisher.image().state(), results);
-        if stayed.is_empty() {
+        let unmoved = still_electable(proposer.publisher.image().state(), results);
+        if unmoved.is_empty() {
             break;
         }
         if began.elapsed() >= ELECTION_MAX {
-            let partitions = stayed.len();
+            let partitions = unmoved.len();
             purlin_base::warn!(
                 partitions,
                 "leaders stay, because their preferred replicas are behind"
@@ -285,9 +285,9 @@ pub(super) async fn elect_preferred(
             break;
         }
         sleep(ATTEMPT_PAUSE).await;
-        let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(stayed) };
+        let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(unmoved) };
         // Whatever happens to this attempt, the caller must learn the results of the earlier ones.
-        let Ok(Written { applied_count, .. }) =
+        let Ok(ProposalResult { applied_count, .. }) =
             proposer.write(Command::ElectLeaders(elect), within).await
         else {
             break;
@@ -298,51 +298,51 @@ pub(super) async fn elect_preferred(
     Ok(written)
 }
 
-/// The refused partitions that are worth another attempt. Those whose preferred replica leads by now
-/// count as elected, whichever election did that.
+/// The refused partitions that are worth another attempt. Those whose preferred replica leads by
+/// now count as elected, whichever election did that.
 fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
-    let mut stayed = Vec::new();
+    let mut unmoved = Vec::new();
     for ElectionResult { topic, partition, outcome } in results {
         let kind = outcome.as_ref().err().map(|refusal| refusal.kind);
         if kind != Some(RefusalKind::PreferredLeaderNotAvailable) {
             continue;
         }
-        let now = state.topic_by_name(topic).and_then(|found| found.partition(*partition));
-        if now.is_some_and(|now| now.leader == now.replicas.first().copied()) {
+        let current = state.topic_by_name(topic).and_then(|topic| topic.partition(*partition));
+        if current.is_some_and(|current| current.leader == current.replicas.first().copied()) {
             *outcome = Ok(());
         } else {
-            stayed.push((topic.clone(), *partition));
+            unmoved.push((topic.clone(), *partition));
         }
     }
-    state.retain_electable(&mut stayed);
-    stayed
+    state.retain_electable(&mut unmoved);
+    unmoved
 }
 
-/// Moves the leaders that a drain or a reassignment had to leave in place, once their successors are
-/// ready. Runs for one term of this controller, until it is aborted.
+/// Moves the leaders that a drain or a reassignment had to leave in place, once their successors
+/// are ready. Runs for one term of this controller, until it is aborted.
 pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
     let mut attempt = 0;
-    let mut settled_at = None;
+    let mut idle_at_count = None;
     loop {
         pulse::sleep(ATTEMPT_PAUSE).await;
         let image = proposer.publisher.image();
         let applied_count = Some(image.applied_count());
-        if settled_at == applied_count {
+        if idle_at_count == applied_count {
             continue;
         }
         let find = move || PlannedChange::postponed(image.state(), attempt);
         let Some(PlannedChange(proposal)) =
             spawn::blocking("postponed moves", find).await.flatten()
         else {
-            settled_at = applied_count;
+            idle_at_count = applied_count;
             attempt = 0;
             continue;
         };
         attempt += 1;
         match proposer.handovers.prepare(&proposer, &proposal).await {
-            Some((approved_transfers, _turn)) if !approved_transfers.is_empty() => {
+            Some((approved_transfers, _commit_lock)) if !approved_transfers.is_empty() => {
                 let commit =
-                    proposer.commit(proposal, Urgency::Immediate(approved_transfers), CALL_TIMEOUT);
+                    proposer.commit(proposal, HandoverMode::Immediate(approved_transfers), CALL_TIMEOUT);
                 if let Err(error) = commit.await {
                     purlin_base::info!(%error, "leaders were not moved; trying again");
                 }
@@ -356,8 +356,8 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
 }
 
 /// Makes the transfers that a stopping leader asks for.
-pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Result<Written, Error> {
+pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Result<ProposalResult, Error> {
     let (change, approved_transfers) =
         PlannedChange::passing_on(proposer.publisher.image().state(), transfers);
-    proposer.commit(change.0, Urgency::Immediate(approved_transfers), CALL_TIMEOUT).await
+    proposer.commit(change.0, HandoverMode::Immediate(approved_transfers), CALL_TIMEOUT).await
 }

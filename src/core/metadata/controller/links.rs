@@ -13,15 +13,16 @@ pub(super) struct LinkWatch {
     /// When the moves may next be planned.
     due_ms: u64,
     /// The applied count at which no move was needed for these links.
-    settled_at: Option<u64>,
-    /// The nodes that miss pings, each with its last Raft response by then.
+    idle_at_count: Option<u64>,
+    /// The nodes that miss pings, each with the time of its last Raft response when the pings began
+    /// to fail.
     silent: Vec<(NodeId, Option<TimestampMs>)>,
 }
 
 impl LinkWatch {
     pub(super) fn new(contacts: Arc<Contacts>) -> Self {
         let (links, silent) = Default::default();
-        Self { contacts, links, due_ms: 0, settled_at: None, silent }
+        Self { contacts, links, due_ms: 0, idle_at_count: None, silent }
     }
 
     /// Records the voters whose heartbeats are overdue.
@@ -47,17 +48,17 @@ impl LinkWatch {
     pub(super) fn tick(&mut self, now_ms: u64, image: &Image) -> Vec<LeaderMove> {
         let links = self.contacts.links();
         if links != self.links {
-            let known = |node: &NodeId| self.silent.iter().find(|(id, _)| id == node).copied();
-            let since = |node: &NodeId| known(node).unwrap_or_else(|| self.last_response(*node));
-            self.silent = links.unreachable.iter().map(since).collect();
-            (self.links, self.due_ms, self.settled_at) = (links, now_ms + SETTLE_MS, None);
+            let recorded = |node: &NodeId| self.silent.iter().find(|(id, _)| id == node).copied();
+            let silent_since = |node: &NodeId| recorded(node).unwrap_or_else(|| self.last_response(*node));
+            self.silent = links.unreachable.iter().map(silent_since).collect();
+            (self.links, self.due_ms, self.idle_at_count) = (links, now_ms + SETTLE_MS, None);
         }
-        if now_ms < self.due_ms || self.settled_at == Some(image.applied_count()) {
+        if now_ms < self.due_ms || self.idle_at_count == Some(image.applied_count()) {
             return Vec::new();
         }
         let moves = self.links.leader_moves(image.state());
         self.due_ms = now_ms + SETTLE_MS;
-        self.settled_at = moves.is_empty().then(|| image.applied_count());
+        self.idle_at_count = moves.is_empty().then(|| image.applied_count());
         moves
     }
 

@@ -1,7 +1,7 @@
 //! Decides which nodes are voters and learners of the Raft group.
 //!
-//! [`next_change`] decides and is pure; [`keep`] carries its decisions out, one at a time, while
-//! this node leads. [`withdraw_vote`] prepares the removal of a node, `vote_move` serves an
+//! [`next_change`] decides and is pure; [`maintain`] carries its decisions out, one at a time,
+//! while this node leads. [`withdraw_vote`] prepares the removal of a node, `vote_move` serves an
 //! operator who chooses a voter, and `succession` chooses the next controller.
 //!
 //! The number of voters stays odd. Only a live member that has nearly caught up becomes a voter. A
@@ -74,7 +74,7 @@ pub(crate) struct Member {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct View {
     /// The id of this node, which leads.
-    pub(crate) own: u64,
+    pub(crate) local_id: u64,
     /// The desired number of voters.
     pub(crate) target: usize,
     /// The nodes that were ever admitted.
@@ -86,7 +86,7 @@ pub(crate) struct View {
 }
 
 /// The largest odd number up to `count`.
-fn odd(count: usize) -> usize {
+fn round_down_to_odd(count: usize) -> usize {
     if count % 2 == 1 { count } else { count.saturating_sub(1) }
 }
 
@@ -108,7 +108,7 @@ impl View {
         self.nodes.get(&id).is_some_and(|node| node.draining)
     }
 
-    /// Whether a member could take a vote that need not move.
+    /// Whether a member is a healthy, undrained learner, which could take over a vote.
     fn is_spare(&self, voters: &BTreeSet<u64>, id: u64) -> bool {
         !voters.contains(&id) && self.is_promotable(id) && !self.is_draining(id)
     }
@@ -127,7 +127,7 @@ impl View {
     /// leader: a rack with two votes has another.
     fn uneven_pair(&self, voters: &BTreeSet<u64>) -> Option<(u64, u64)> {
         let votes = |id: &u64| (self.votes_in_rack(voters, *id), *id);
-        let (most, from) = voters.iter().filter(|id| **id != self.own).map(votes).max()?;
+        let (most, from) = voters.iter().filter(|id| **id != self.local_id).map(votes).max()?;
         let spares = self.members.keys().filter(|id| self.is_spare(voters, **id));
         let (fewest, to) = spares.map(votes).min()?;
         (most >= fewest + 2).then_some((from, to))
@@ -145,7 +145,7 @@ impl View {
 }
 
 /// The voters after one of them has passed its vote on.
-fn swapped(voters: &BTreeSet<u64>, from: u64, to: u64) -> BTreeSet<u64> {
+fn with_vote_moved(voters: &BTreeSet<u64>, from: u64, to: u64) -> BTreeSet<u64> {
     voters.iter().map(|id| if *id == from { to } else { *id }).collect_tree()
 }
 
@@ -182,20 +182,21 @@ pub(crate) fn next_change(view: &View) -> Option<Change> {
 }
 
 /// Ranks the live voters first, then learners from the racks with the fewest votes, then the dead
-/// voters, and keeps an odd number up to the target. Among equal racks, a dead voter's comes first.
+/// voters, and keeps an odd number up to the target. Among racks with equally many votes, the rack
+/// of a dead voter is preferred.
 fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
-    let is_dead = |id: &u64| *id != view.own && view.nodes.get(id).is_some_and(|node| node.dead);
+    let is_dead = |id: &u64| *id != view.local_id && view.nodes.get(id).is_some_and(|node| node.dead);
     let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
     // If there are too many voters, those that are down lose their vote first, and the leader last.
-    ranked.sort_dyn_by_key(|id| (*id != view.own, !view.is_promotable(*id), *id));
+    ranked.sort_dyn_by_key(|id| (*id != view.local_id, !view.is_promotable(*id), *id));
     while ranked.len() < view.target {
-        let joining = view.members.keys().copied();
-        let joining = joining
+        let candidates = view.members.keys().copied();
+        let candidates = candidates
             .filter(|id| !voters.contains(id) && !ranked.contains(id) && view.is_promotable(*id));
-        let best = joining.min_by_key(|id| {
-            let is_elsewhere = view.votes_in_rack(&dead, *id) == 0;
-            (view.is_draining(*id), view.votes_in_rack(&ranked, *id), is_elsewhere)
+        let best = candidates.min_by_key(|id| {
+            let replaces_no_dead_voter = view.votes_in_rack(&dead, *id) == 0;
+            (view.is_draining(*id), view.votes_in_rack(&ranked, *id), replaces_no_dead_voter)
         });
         let Some(best) = best else { break };
         ranked.push(best);
@@ -203,7 +204,7 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     if !Mutant::VoteDroppedWithoutSuccessor.is_active() {
         ranked.extend(dead);
     }
-    let count = odd(ranked.len().min(view.target.max(1)));
+    let count = round_down_to_odd(ranked.len().min(view.target.max(1)));
     if count == 0 {
         // Every member was removed, so nobody could take over the group.
         return voters.clone();
@@ -222,37 +223,37 @@ fn successors(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
         return Some(last.clone());
     }
     let wanted = wanted_voters(&view, last);
-    let up = wanted.iter().filter(|id| **id == view.own || view.is_promotable(**id)).count();
-    (!wanted.contains(&leaving) && up > wanted.len() / 2).then_some(wanted)
+    let live_count = wanted.iter().filter(|id| **id == view.local_id || view.is_promotable(**id)).count();
+    (!wanted.contains(&leaving) && live_count > wanted.len() / 2).then_some(wanted)
 }
 
 /// Moves one vote to a rack that has at least two fewer, for example after that rack's only node
 /// has returned. It does so only while all voters are healthy, and never with the leader's vote.
 fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
-    let are_well = voters.iter().all(|id| view.is_promotable(*id));
-    if !are_well || Mutant::VotesStayInOneRack.is_active() {
+    let all_healthy = voters.iter().all(|id| view.is_promotable(*id));
+    if !all_healthy || Mutant::VotesStayInOneRack.is_active() {
         return None;
     }
-    view.uneven_pair(voters).map(|(from, to)| swapped(voters, from, to))
+    view.uneven_pair(voters).map(|(from, to)| with_vote_moved(voters, from, to))
 }
 
 /// Builds the view from this leader's Raft metrics and the applied state.
 fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     let metrics = proposer.raft.report();
     let last = proposer.log.last().map_or(0, |log_id| log_id.index);
-    let own = raft_id(proposer.node_id);
+    let local_id = raft_id(proposer.node_id);
     let membership = metrics.membership_config.membership();
     let replication = metrics.replication.unwrap_or_default();
     let members = membership.nodes().map(|(id, peer)| {
         let matched = replication.get(id).copied().flatten();
         let lag = matched.map(|log_id| last.saturating_sub(log_id.index));
-        (*id, Member { peer: peer.clone(), lag: if *id == own { Some(0) } else { lag } })
+        (*id, Member { peer: peer.clone(), lag: if *id == local_id { Some(0) } else { lag } })
     });
     let diverged = state.diverged_nodes();
     let nodes = state.nodes().map(|node| {
         let broker = state.broker(node.id);
         let alive = broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown);
-        let known = Node {
+        let observed = Node {
             rpc: node.rpc.clone(),
             removed: node.removed,
             alive,
@@ -261,10 +262,10 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
             draining: state.broker_flags(node.id).is_draining(),
             rack: broker.and_then(|broker| broker.rack.clone()),
         };
-        (raft_id(node.id), known)
+        (raft_id(node.id), observed)
     });
     View {
-        own,
+        local_id,
         target,
         nodes: nodes.collect_tree(),
         members: members.collect_tree(),
@@ -272,15 +273,15 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     }
 }
 
-/// As [`view`], with the cluster's target. `own_voters` is this node's setting.
-pub(super) fn cluster_view(proposer: &Proposer, state: &State, own_voters: usize) -> View {
-    let known = view(proposer, state, own_voters);
-    let present = odd(known.voters.last().map_or(0, BTreeSet::len));
-    View { target: voters::target(state, own_voters, present), ..known }
+/// As [`view`], with the cluster's target. `configured_voters` is this node's setting.
+pub(super) fn cluster_view(proposer: &Proposer, state: &State, configured_voters: usize) -> View {
+    let observed = view(proposer, state, configured_voters);
+    let present = round_down_to_odd(observed.voters.last().map_or(0, BTreeSet::len));
+    View { target: voters::target(state, configured_voters, present), ..observed }
 }
 
 /// Adjusts the membership until the future is dropped. The `silent` nodes should not vote.
-pub(super) async fn keep(
+pub(super) async fn maintain(
     proposer: &Proposer,
     validator: &Validator,
     silent: watch::Receiver<BTreeSet<NodeId>>,
@@ -289,30 +290,30 @@ pub(super) async fn keep(
         // This comes before the membership lock, because a removal waits for that lock while it
         // holds the validator's.
         validator.ensure_voters_stored(proposer).await;
-        let turn = proposer.membership_turn.lock().await;
+        let membership_guard = proposer.membership_lock.lock().await;
         let image = proposer.publisher.image();
-        let view = cluster_view(proposer, image.state(), validator.own_voters)
+        let view = cluster_view(proposer, image.state(), validator.configured_voters)
             .with_silent(silent.borrow().iter().copied().map(raft_id));
         match next_change(&view) {
             Some(Change::Remove(ids)) if !ids.contains(&raft_id(proposer.node_id)) => {
-                give_notice(proposer, &ids).await;
+                await_removal_replicated(proposer, &ids).await;
                 commit_change(proposer, Change::Remove(ids)).await;
             }
             Some(change) => {
                 commit_change(proposer, change).await;
             }
             None => {
-                validator.succession.yield_if_due(&view).await;
-                drop(turn);
+                validator.succession.resign_if_due(&view).await;
+                drop(membership_guard);
                 pulse::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
             }
         }
     }
 }
 
-/// Lets removed learners receive their removal, which commits without them. They stop on it, and
-/// secure ones delete their keys.
-async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
+/// Lets removed learners receive their removal, which commits without them. They stop when they
+/// apply it, and nodes of a secure cluster delete their keys.
+async fn await_removal_replicated(proposer: &Proposer, ids: &BTreeSet<u64>) {
     let end = proposer.log.last().map(|log_id| log_id.index);
     let has_received = |id: &u64| {
         let replication = proposer.raft.report().replication.unwrap_or_default();
@@ -334,12 +335,12 @@ async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
 /// The node stays without a vote until the guard is dropped. `None` if no others took over in time.
 pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<MutexGuard<'_, ()>> {
     let withdrawing = async {
-        let turn = proposer.membership_turn.lock().await;
+        let membership_guard = proposer.membership_lock.lock().await;
         let target = proposer.raft.membership().voter_ids().count();
         loop {
             let view = view(proposer, proposer.publisher.image().state(), target);
             if !view.voters.iter().any(|voters| voters.contains(&raft_id(node))) {
-                return turn;
+                return membership_guard;
             }
             match successors(view, raft_id(node)) {
                 Some(voters) => {
@@ -352,7 +353,7 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
     tokio::time::timeout(Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX), withdrawing).await.ok()
 }
 
-/// Returns whether the change was committed. One that was not may still be.
+/// Returns whether the change was committed. After `false`, it may still commit later.
 async fn commit_change(proposer: &Proposer, change: Change) -> bool {
     purlin_base::info!(?change, "changing the members of the metadata quorum");
     let changing = async {
@@ -373,7 +374,8 @@ async fn commit_change(proposer: &Proposer, change: Change) -> bool {
         Ok(Err(error)) => error,
         Err(_) => format!("nothing heard in {MEMBERSHIP_CHANGE_MS_MAX} ms"),
     };
-    // Another change may still be in progress, or too few voters respond. Both can pass.
+    // Another change may still be in progress, or too few voters respond. Both conditions are
+    // temporary.
     purlin_base::info!(?change, failure, "the members were not changed; trying again");
     tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
     false
@@ -396,7 +398,7 @@ mod tests {
             rack: None,
         };
         View {
-            own: voters[0],
+            local_id: voters[0],
             target,
             nodes: (1..=count).map(|id| (id, node(id))).collect(),
             members: (1..=count).map(|id| (id, Member { peer: peer(id), lag: Some(0) })).collect(),

@@ -4,7 +4,7 @@
 //!  ControllerClient (any node)
 //!         | ControlCall
 //!         v
-//!      Service --+--> shell: sessions, fencing, registration --+
+//!      Service --+--> event loop: sessions, registration ------+
 //!                +--> validator: topics, configs, removals ----+--> Proposer --> Raft log
 //!                +--> recovery: leaderless partitions ---------+       |
 //!                +--> rebalancer: replica moves ---------------+       +--> handover drains the

@@ -6,7 +6,7 @@
 
 use super::handover::Handovers;
 use crate::Error;
-use crate::limits::{METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
+use crate::limits::{METADATA_PROPOSALS_MAX, METADATA_QUORUM_CHECK_MS};
 use crate::peers::Peers;
 use crate::publisher::Publisher;
 use crate::raft::{self, LogView};
@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 /// The result of a proposal that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct ProposalResult {
     pub(crate) response: Response,
     /// The number of applied entries up to and including this one.
     pub(crate) applied_count: u64,
@@ -33,9 +33,9 @@ pub(crate) struct Written {
 
 /// Whether a proposal waits for the leaders that it replaces.
 #[derive(Debug)]
-pub(crate) enum Urgency {
+pub(crate) enum HandoverMode {
     Planned,
-    /// The proposal does not wait, and replaces only the running leaders that are drained already.
+    /// The proposal does not wait, and replaces a running leader only if that is drained already.
     Immediate(ApprovedTransfers),
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Proposer {
     /// How long a leader may go without a quorum's responses before it stops acting as one.
     quorum_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
-    pub(crate) membership_turn: Mutex<()>,
+    pub(crate) membership_lock: Mutex<()>,
     permits: Semaphore,
     stopped: AtomicBool,
     /// While the node migrates, it does not count as leading, so no duty of the controller runs.
@@ -92,14 +92,14 @@ impl Proposer {
             handovers: Handovers::new(node_id, Arc::clone(&publisher), peers),
             publisher,
             quorum_ms_max,
-            membership_turn: Mutex::default(),
+            membership_lock: Mutex::default(),
             permits,
             stopped,
             paused: AtomicBool::new(false),
         }
     }
 
-    /// The same proposer, which does not lead until [`Self::resume`].
+    /// Returns the proposer in the paused state, in which it does not lead until [`Self::resume`].
     pub(crate) fn paused(self) -> Self {
         Self { paused: AtomicBool::new(true), ..self }
     }
@@ -132,10 +132,10 @@ impl Proposer {
     /// here.
     pub(crate) fn leads(&self) -> bool {
         let roles = self.raft.roles();
-        let alone = || roles.membership_config.membership().voter_ids().count() < 2;
+        let is_sole_voter = || roles.membership_config.membership().voter_ids().count() < 2;
         roles.state == ServerState::Leader
             && !self.is_paused()
-            && (alone() || (self.has_quorum_contact() && !self.log.is_stalled()))
+            && (is_sole_voter() || (self.has_quorum_contact() && !self.log.is_stalled()))
     }
 
     /// Whether a majority responded to this leader lately, or it is so new that none could.
@@ -169,10 +169,10 @@ impl Proposer {
         member.or_else(|| image.broker(node).map(|broker| broker.rpc.clone()))
     }
 
-    /// The error of a call that only the controller can response.
+    /// The error of a call that only the controller can serve.
     pub(crate) fn not_controller(&self) -> Error {
-        let me = Some(self.node_id);
-        let controller = self.controller().filter(|controller| Some(*controller) != me);
+        let local_id = Some(self.node_id);
+        let controller = self.controller().filter(|controller| Some(*controller) != local_id);
         Error::NotController { here: self.node_id, controller }
     }
 
@@ -182,17 +182,17 @@ impl Proposer {
         &self,
         command: impl Into<Proposal>,
         within: Duration,
-    ) -> impl Future<Output = Result<Written, Error>> {
-        self.commit(command.into(), Urgency::Planned, within)
+    ) -> impl Future<Output = Result<ProposalResult, Error>> {
+        self.commit(command.into(), HandoverMode::Planned, within)
     }
 
     /// As [`Self::write`], for a caller that decides by itself whether leaders drain.
     pub(crate) async fn commit(
         &self,
         command: Proposal,
-        urgency: Urgency,
+        urgency: HandoverMode,
         within: Duration,
-    ) -> Result<Written, Error> {
+    ) -> Result<ProposalResult, Error> {
         if let Some(feature) = command.feature() {
             let version = self.publisher.image().state().metadata_version();
             version.require(feature, "this change").map_err(Error::Failed)?;
@@ -202,9 +202,9 @@ impl Proposer {
         }
         check_size(&command)?;
         let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
-        let (approved_transfers, _turn) = match urgency {
-            Urgency::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
-            Urgency::Immediate(approved_transfers) => (Some(approved_transfers), None),
+        let (approved_transfers, _commit_lock) = match urgency {
+            HandoverMode::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
+            HandoverMode::Immediate(approved_transfers) => (Some(approved_transfers), None),
         };
         let command =
             command.cleared(self.publisher.image().state(), approved_transfers.unwrap_or_default());
@@ -215,7 +215,7 @@ impl Proposer {
         }
         let replaced = async {
             while !is_replaced() {
-                tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
+                tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
             }
         };
         let write = async {
@@ -230,7 +230,7 @@ impl Proposer {
             Err(_) => Err(Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX))),
             Ok(Ok(written)) => {
                 let applied_count = written.log_id.index + 1;
-                Ok(Written { response: written.data, applied_count })
+                Ok(ProposalResult { response: written.data, applied_count })
             }
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
                 let what = "this node lost the group's leadership before it was committed";

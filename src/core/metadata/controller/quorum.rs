@@ -13,9 +13,9 @@ pub(super) fn describe(
 ) -> Option<Quorum> {
     let metrics = proposer.raft.report();
     let replication = metrics.replication?;
-    let own = raft_id(proposer.node_id);
+    let local_id = raft_id(proposer.node_id);
     let replica = |id: u64| {
-        if id == own {
+        if id == local_id {
             let log_end_offset = Some(metrics.last_log_index.map_or(0, |index| index + 1));
             let node_id = proposer.node_id;
             return Replica {

@@ -4,7 +4,7 @@
 
 mod healer;
 
-use super::super::controller::proposer::{Proposer, Written};
+use super::super::controller::proposer::{Proposer, ProposalResult};
 use super::super::peers::Peers;
 use super::super::raft::Contacts;
 use super::super::state::State;
@@ -44,11 +44,11 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     /// Responds for a partition that this node leads, if it has that replica. Never blocks.
     fn hand_over(&self, request: HandoverRequest, transfer: &Transfer) -> Option<Readiness>;
 
-    /// Records that another node stops this registration on purpose. The call may wait for the
-    /// disk.
+    /// Records that another node is stopping on purpose, under this broker epoch. The call may wait
+    /// for the disk.
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);
 
-    /// The settings of the process, with its reloads.
+    /// The node's static configs, including changes from reloads.
     fn statics(&self) -> Arc<StaticConfigs>;
 }
 
@@ -118,17 +118,17 @@ impl Rebalancer {
         }
     }
 
-    pub(super) async fn propose(&self, change: Change) -> Result<Written, Error> {
+    pub(super) async fn propose(&self, change: Change) -> Result<ProposalResult, Error> {
         let status = || self.proposer.publisher.image().state().rebalance_status(None);
         let before = status();
         let written = self.proposer.write(Extension::Rebalance(change), PROPOSAL_TIMEOUT).await?;
         let applied = self.proposer.publisher.wait_applied(written.applied_count);
         let _ = timeout(CALL_TIMEOUT, applied).await;
-        let now = status();
-        if (now.run, now.state) != (before.run, before.state) {
+        let after = status();
+        if (after.run, after.state) != (before.run, before.state) {
             purlin_base::info!(
-                run = now.run, state = ?now.state, automatic = now.automatic,
-                partitions = now.done.partitions, bytes = now.done.bytes, "rebalance"
+                run = after.run, state = ?after.state, automatic = after.automatic,
+                partitions = after.done.partitions, bytes = after.done.bytes, "rebalance"
             );
         }
         Ok(written)
@@ -151,11 +151,11 @@ impl Rebalancer {
 
     /// The high watermarks of this node's replicas. The list is empty while the node is starting or
     /// its disk is slow.
-    pub(super) async fn local_ends(&self, partitions: Vec<TopicPartition>) -> Vec<Option<Offset>> {
+    pub(super) async fn local_high_watermarks(&self, partitions: Vec<TopicPartition>) -> Vec<Option<Offset>> {
         let Some(node) = self.node.get().cloned() else { return Vec::new() };
-        let read = move || partitions.iter().map(|one| node.high_watermark(one)).collect();
-        let ends = timeout(CALL_TIMEOUT, spawn::blocking("high watermarks", read)).await;
-        ends.ok().flatten().unwrap_or_default()
+        let read = move || partitions.iter().map(|partition| node.high_watermark(partition)).collect();
+        let watermarks = timeout(CALL_TIMEOUT, spawn::blocking("high watermarks", read)).await;
+        watermarks.ok().flatten().unwrap_or_default()
     }
 
     async fn sizes_on(&self, node: NodeId, address: &str) -> Option<ReplicaSizes> {
@@ -213,7 +213,7 @@ impl Rebalancer {
         let call = wire::pack(&ControlCall::HighWatermarks(partitions));
         let response = self.peers.control(node, &address, call, CALL_TIMEOUT).await;
         match response.as_ref().map(wire::unpack) {
-            Ok(Ok(ControlResponse::HighWatermarks(ends))) => ends,
+            Ok(Ok(ControlResponse::HighWatermarks(watermarks))) => watermarks,
             _ => Vec::new(),
         }
     }

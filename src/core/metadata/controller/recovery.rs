@@ -5,7 +5,7 @@
 //! is harmless: applying an election checks the epochs that it was based on.
 
 use super::super::Error;
-use super::super::controller::proposer::{Proposer, Written};
+use super::super::controller::proposer::{Proposer, ProposalResult};
 use super::super::peers::Peers;
 use super::super::state::proposal::Extension;
 use super::super::state::recovery::{ElectRecovered, LogReports, Recovery};
@@ -29,7 +29,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEO
 
 /// Feeds [`Recovery`] and proposes what it decides.
 #[derive(Debug)]
-pub(super) struct Elector {
+pub(super) struct RecoveryElector {
     proposer: Arc<Proposer>,
     clock: Arc<dyn Clock>,
     began: RunningInstant,
@@ -37,7 +37,7 @@ pub(super) struct Elector {
     reported: Notify,
 }
 
-impl Elector {
+impl RecoveryElector {
     /// Starts the task, which ends with openraft.
     pub(super) fn start(
         proposer: Arc<Proposer>,
@@ -50,7 +50,7 @@ impl Elector {
         let task = Arc::clone(&elector);
         spawn::spawn("recovery elections", async move {
             tokio::select! {
-                () = task.follow_terms() => {}
+                () = task.reset_on_term_change() => {}
                 () = task.elect_when_due() => {}
                 () = task.probe_fenced(&*peers) => {}
             }
@@ -76,9 +76,9 @@ impl Elector {
     }
 
     /// Runs an operator's unclean election. The most complete log wins wherever one is reported.
-    pub(super) async fn force(&self, command: ElectLeaders) -> Result<Written, Error> {
+    pub(super) async fn force(&self, command: ElectLeaders) -> Result<ProposalResult, Error> {
         let named: Option<BTreeSet<_>> = (command.partitions.as_ref())
-            .map(|all| all.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree());
+            .map(|partitions| partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree());
         let image = self.proposer.publisher.image();
         let forced =
             self.recovery.lock().forced(image.state(), self.clock.now(), |topic, index| {
@@ -88,16 +88,16 @@ impl Elector {
             Some(forced) => self.propose(forced).await?,
             None => Vec::new(),
         };
-        let is_for_all = named.is_none();
+        let covers_all_partitions = named.is_none();
         let mut written =
             self.proposer.write(Command::ElectLeaders(command), PROPOSAL_TIMEOUT).await?;
         match &mut written.response {
-            Response::ElectLeaders(results) if is_for_all => results.extend(elected),
+            Response::ElectLeaders(results) if covers_all_partitions => results.extend(elected),
             Response::ElectLeaders(results) => {
-                let done: BTreeSet<_> =
-                    elected.into_iter().map(|one| (one.topic, one.partition)).collect_tree();
+                let elected_partitions: BTreeSet<_> =
+                    elected.into_iter().map(|election| (election.topic, election.partition)).collect_tree();
                 for result in results {
-                    if done.contains(&(result.topic.clone(), result.partition)) {
+                    if elected_partitions.contains(&(result.topic.clone(), result.partition)) {
                         result.outcome = Ok(());
                     }
                 }
@@ -129,7 +129,7 @@ impl Elector {
     }
 
     /// Discards the reports and timers of an earlier term.
-    async fn follow_terms(&self) {
+    async fn reset_on_term_change(&self) {
         let mut roles = self.proposer.raft.role_changes();
         let mut vote = self.proposer.raft.roles().vote;
         while roles.changed().await.is_ok() {
@@ -173,13 +173,13 @@ impl Elector {
             let mut probes = Vec::new();
             for broker in image.brokers().filter(|broker| broker.fenced) {
                 probes.push(async {
-                    if let Alive::Responds(found) = peers.probe(&broker.rpc).await {
+                    if let Alive::Responds(process) = peers.probe(&broker.rpc).await {
                         let now_ms = self.now_ms();
                         self.recovery.lock().probed(
                             now_ms,
                             image.state(),
                             broker.id,
-                            found.incarnation,
+                            process.incarnation,
                         );
                     }
                 });

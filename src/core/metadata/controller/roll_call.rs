@@ -8,29 +8,29 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
-/// The unfenced brokers of which a newly started controller does not know yet whether they run.
+/// The unfenced brokers whose liveness a newly started controller has not confirmed yet.
 #[derive(Debug, Default)]
-pub(super) struct RollCall {
+pub(super) struct UnconfirmedBrokers {
     awaited: BTreeSet<NodeId>,
 }
 
-impl RollCall {
+impl UnconfirmedBrokers {
     pub(super) fn of(brokers: impl Iterator<Item = NodeId>) -> Self {
         Self { awaited: brokers.collect_tree() }
     }
 
-    /// Whether fencing has to wait.
-    pub(super) fn is_open(&self) -> bool {
+    /// Whether fencing has to wait, because a broker is still unconfirmed.
+    pub(super) fn is_waiting(&self) -> bool {
         !self.awaited.is_empty()
     }
 
     /// Records that the broker is known to run, or to have stopped.
-    pub(super) fn account_for(&mut self, node: NodeId) {
+    pub(super) fn confirm(&mut self, node: NodeId) {
         self.awaited.remove(&node);
     }
 
-    /// Returns the brokers that stayed silent.
-    pub(super) fn close(&mut self) -> BTreeSet<NodeId> {
+    /// Ends the wait, and returns the brokers that stayed silent.
+    pub(super) fn take_remaining(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.awaited)
     }
 }

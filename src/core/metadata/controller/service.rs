@@ -17,8 +17,8 @@ use super::membership::succession::Succession;
 use super::membership::vote_move;
 use super::quorum;
 use super::rebalancer::Rebalancer;
-use super::recovery::Elector;
-use super::shell::{Message, Reply, Shell};
+use super::recovery::RecoveryElector;
+use super::shell::{Message, Reply, EventLoop};
 use super::validator::Validator;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
@@ -41,10 +41,10 @@ pub(crate) struct Service {
     voter: Arc<Voter>,
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
-    shell: mpsc::Sender<Message>,
+    event_loop: mpsc::Sender<Message>,
     confirmation_age_max: Duration,
     validator: Arc<Validator>,
-    elector: Arc<Elector>,
+    elector: Arc<RecoveryElector>,
     pub(crate) rebalancer: Arc<Rebalancer>,
 }
 
@@ -59,13 +59,13 @@ impl Service {
         peers: Arc<dyn Peers>,
         options: ControllerOptions,
     ) -> Self {
-        let (shell, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
-        let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
+        let (event_loop, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
+        let elector = RecoveryElector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
         let rebalancer =
             Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&contacts));
         let succession = Succession::new(Arc::clone(&proposer), Arc::clone(&voter), options.voters);
         let validator = Arc::new(Validator::new(options.voters, succession));
-        let task = Shell {
+        let task = EventLoop {
             proposer: Arc::clone(&proposer),
             rebalancer: Arc::clone(&rebalancer),
             validator: Arc::clone(&validator),
@@ -83,7 +83,7 @@ impl Service {
             voter,
             contacts,
             clock,
-            shell,
+            event_loop,
             confirmation_age_max,
             validator,
             elector,
@@ -102,12 +102,12 @@ impl Service {
     /// Reports that a broker's connections were closed or reset, so that the controller probes it.
     pub(crate) fn suspect(&self, node_id: NodeId, incarnation: IncarnationId) {
         // If the queue is full, the hint is dropped, and the session's expiry fences the broker.
-        let _ = self.shell.try_send(Message::Suspected(node_id, incarnation));
+        let _ = self.event_loop.try_send(Message::Suspected(node_id, incarnation));
     }
 
     /// Responds to a call. Most calls fail unless this node is the controller.
     pub(crate) async fn respond(&self, call: ControlCall) -> ControlResponse {
-        let mut failure = match self.act(call).await {
+        let mut failure = match self.dispatch(call).await {
             Ok(response) => return response,
             Err(error) => Failure::of(&error),
         };
@@ -118,7 +118,7 @@ impl Service {
         ControlResponse::Failed(failure)
     }
 
-    async fn act(&self, call: ControlCall) -> Result<ControlResponse, Error> {
+    async fn dispatch(&self, call: ControlCall) -> Result<ControlResponse, Error> {
         match call {
             ControlCall::Propose(command) => {
                 let written = match command {
@@ -171,7 +171,7 @@ impl Service {
                 Ok(ControlResponse::ReplicaSizes(self.rebalancer.local_sizes().await))
             }
             ControlCall::HighWatermarks(partitions) => {
-                Ok(ControlResponse::HighWatermarks(self.rebalancer.local_ends(partitions).await))
+                Ok(ControlResponse::HighWatermarks(self.rebalancer.local_high_watermarks(partitions).await))
             }
             ControlCall::Approach { applied_count, transfers } => {
                 let serving =
@@ -225,14 +225,14 @@ impl Service {
             ControlCall::Register(command) => {
                 self.compare_clocks(&command);
                 let message_for = |reply| Message::Register(Box::new(command), reply);
-                let (outcome, applied_count) = self.call_shell(message_for).await?;
+                let (outcome, applied_count) = self.call_event_loop(message_for).await?;
                 Ok(ControlResponse::Registered { outcome, applied_count })
             }
             ControlCall::Admit(admission) => self.admit(admission).await,
             ControlCall::TakenUp { applied_count } => {
-                let taken_up = self.proposer.publisher.wait_taken_up(applied_count);
+                let reconciled = self.proposer.publisher.wait_taken_up(applied_count);
                 let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-                let waited = tokio::time::timeout(within, taken_up).await;
+                let waited = tokio::time::timeout(within, reconciled).await;
                 waited.map_err(|_| Error::Timeout(CONTROL_CALL_MS_MAX))?;
                 Ok(ControlResponse::TakenUp)
             }
@@ -248,9 +248,9 @@ impl Service {
         // This node confirms its own heartbeats where it sends them.
         let is_remote = heartbeat.node_id != self.proposer.node_id;
         let leaving = heartbeat.wants_shutdown;
-        let response = self.call_shell(|reply| Message::Heartbeat(heartbeat, reply)).await?;
-        // An isolated controller does not know that its successor has fenced the nodes on its side.
-        // A node that has handed over its partitions needs no quorum to stop.
+        let response = self.call_event_loop(|reply| Message::Heartbeat(heartbeat, reply)).await?;
+        // An isolated controller does not know that its successor has fenced the nodes that still
+        // reach it. A node that has handed over its partitions needs no quorum to stop.
         if let BrokerHeartbeatResponse::Known { fenced: false, may_stop } = response
             && is_remote
             && !(leaving && may_stop)
@@ -279,7 +279,7 @@ impl Service {
         }
     }
 
-    async fn call_shell<T>(
+    async fn call_event_loop<T>(
         &self,
         message_for: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, Error> {
@@ -290,7 +290,7 @@ impl Service {
             return Err(self.proposer.not_controller());
         }
         let (reply, response) = oneshot::channel();
-        self.shell.try_send(message_for(reply)).map_err(|_| Error::Overloaded)?;
+        self.event_loop.try_send(message_for(reply)).map_err(|_| Error::Overloaded)?;
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
         match tokio::time::timeout(within, response).await {
             Ok(Ok(response)) => response,

@@ -1,7 +1,7 @@
 //! The controller's event loop: it registers and fences brokers while this node leads the group.
 //!
 //! Heartbeats go into the pure `liveness` module, which decides whom to fence, unfence or probe.
-//! Proposals and probes run beside the loop, so that they never delay a heartbeat's response.
+//! Proposals and probes run as concurrent jobs, so that they never delay a heartbeat's response.
 //!
 //! A term's work begins only once all entries of earlier terms are applied here. A request that is
 //! pending when the term ends fails, and is not kept for the next. No decision uses the wall clock.
@@ -9,7 +9,7 @@
 mod registration;
 
 use super::super::contact::own_session_reduction_ms;
-use super::super::controller::proposer::{Proposer, Urgency};
+use super::super::controller::proposer::{Proposer, HandoverMode};
 use super::super::liveness::{
     Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, VoterTimeout,
 };
@@ -25,11 +25,11 @@ use super::super::state::{
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
 use super::rebalancer::Rebalancer;
-use super::roll_call::RollCall;
+use super::roll_call::UnconfirmedBrokers;
 use super::validator::Validator;
 use super::{handover, membership};
 use crate::limits::{
-    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, METADATA_QUORUM_LOOK_MS,
+    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, METADATA_QUORUM_CHECK_MS,
 };
 use crate::messages::control::{BrokerHeartbeatResponse, Heartbeat};
 use futures::StreamExt as _;
@@ -41,7 +41,7 @@ use purlin_base::env::running::RunningInstant;
 use purlin_base::env::spawn::{self, AbortOnDrop};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use purlin_rpc::Alive;
-use registration::Application;
+use registration::PendingRegistration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ pub(super) enum Message {
 
 /// The controller's task, which lives across terms.
 #[derive(Debug)]
-pub(super) struct Shell {
+pub(super) struct EventLoop {
     pub(super) proposer: Arc<Proposer>,
     pub(super) rebalancer: Arc<Rebalancer>,
     pub(super) validator: Arc<Validator>,
@@ -82,15 +82,15 @@ pub(super) struct Shell {
 
 /// Why a term's work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum StopReason {
     /// This node no longer leads.
-    Term,
+    LeadershipLost,
     /// openraft has stopped.
-    Engine,
+    EngineStopped,
 }
 
-/// The result of a job that ran beside the loop.
-enum Done {
+/// The result of a proposal or probe that ran concurrently with the loop.
+enum JobResult {
     Probed {
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
@@ -98,20 +98,20 @@ enum Done {
     },
     Fenced,
     /// A registration is to be decided again, with what its probe has found.
-    Undecided(Box<Application>, Option<Probe>),
+    Undecided(Box<PendingRegistration>, Option<Probe>),
     /// The registration of this node was committed, or has failed.
     Registered(NodeId),
     Other,
 }
 
-impl Shell {
+impl EventLoop {
     /// Runs until the engine stops.
     pub(super) async fn run(mut self) {
         let mut roles = self.proposer.raft.role_changes();
         loop {
             let term = self.term();
             if let Some(term) = term {
-                if self.lead(term).await == End::Engine {
+                if self.lead(term).await == StopReason::EngineStopped {
                     return;
                 }
                 continue;
@@ -123,7 +123,7 @@ impl Shell {
                     None => return,
                 },
                 // openraft signals no change when a quorum responds again, so the loop has to poll.
-                () = pulse::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)) => {}
+                () = pulse::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)) => {}
             }
         }
     }
@@ -145,7 +145,7 @@ impl Shell {
     }
 
     /// Does the controller's work for one term.
-    async fn lead(&mut self, term: u64) -> End {
+    async fn lead(&mut self, term: u64) -> StopReason {
         let mut roles = self.proposer.raft.role_changes();
         if let Some(end) = self.catch_up(term).await {
             return end;
@@ -153,23 +153,23 @@ impl Shell {
         purlin_base::info!(term, node = %self.proposer.node_id, "this node is the controller");
         let proposer = Arc::clone(&self.proposer);
         let validator = Arc::clone(&self.validator);
-        let (silent, found_silent) = watch::channel(BTreeSet::new());
+        let (silent, silent_receiver) = watch::channel(BTreeSet::new());
         let members = AbortOnDrop(spawn::spawn("metadata members", async move {
-            membership::keep(&proposer, &validator, found_silent).await;
+            membership::maintain(&proposer, &validator, silent_receiver).await;
         }));
         let rebalancer =
             AbortOnDrop(spawn::spawn("rebalance", Arc::clone(&self.rebalancer).drive()));
         let postponed = handover::retry_postponed(Arc::clone(&self.proposer));
         let postponed = AbortOnDrop(spawn::spawn("postponed moves", postponed));
         let mut changes = self.proposer.publisher.subscribe();
-        let Some((image, _)) = changes.next().await else { return End::Engine };
-        let mut work = Work::new(self, &image);
+        let Some((image, _)) = changes.next().await else { return StopReason::EngineStopped };
+        let mut term_state = TermState::new(self, &image);
         self.has_led = true;
         let mut ticks = pulse::interval(Duration::from_millis(self.options.heartbeat_ms));
         // A node without a transport gets no heartbeats, so it must not expire sessions.
         let sees_disconnections = self.peers.disconnections().is_some();
-        let every = Duration::from_secs(self.options.rebalance_interval_s.max(1));
-        let mut rebalance = tokio::time::interval_at(Instant::now() + every, every);
+        let rebalance_interval = Duration::from_secs(self.options.rebalance_interval_s.max(1));
+        let mut rebalance = tokio::time::interval_at(Instant::now() + rebalance_interval, rebalance_interval);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {
             tokio::select! {
@@ -177,29 +177,29 @@ impl Shell {
                 // registration, and the loop must see the registration first.
                 biased;
                 changed = roles.changed() => match changed {
-                    Err(_) => break End::Engine,
-                    Ok(()) if self.term() != Some(term) => break End::Term,
+                    Err(_) => break StopReason::EngineStopped,
+                    Ok(()) if self.term() != Some(term) => break StopReason::LeadershipLost,
                     Ok(()) => {}
                 },
                 change = changes.next() => match change {
-                    None => break End::Engine,
-                    Some((image, delta)) => work.applied(&image, &delta),
+                    None => break StopReason::EngineStopped,
+                    Some((image, delta)) => term_state.on_applied(&image, &delta),
                 },
-                Some(done) = work.beside.next() => work.done(done),
+                Some(job_result) = term_state.jobs.next() => term_state.job_finished(job_result),
                 _ = ticks.tick() => {
                     if self.term() != Some(term) {
-                        break End::Term;
+                        break StopReason::LeadershipLost;
                     }
                     if sees_disconnections {
-                        work.tick();
-                        work.follow_links();
-                        silent.send_replace(work.silent_nodes(&self.rebalancer));
+                        term_state.tick();
+                        term_state.move_leaders_off_broken_links();
+                        silent.send_replace(term_state.silent_nodes(&self.rebalancer));
                     }
                 }
-                _ = rebalance.tick(), if self.options.auto_leader_rebalance => work.rebalance(),
+                _ = rebalance.tick(), if self.options.auto_leader_rebalance => term_state.rebalance(),
                 message = self.messages.recv() => match message {
-                    None => break End::Engine,
-                    Some(message) => work.take(message),
+                    None => break StopReason::EngineStopped,
+                    Some(message) => term_state.handle_message(message),
                 },
             }
         };
@@ -209,18 +209,18 @@ impl Shell {
     }
 
     /// Waits until everything that was committed before this term is applied here.
-    async fn catch_up(&self, term: u64) -> Option<End> {
+    async fn catch_up(&self, term: u64) -> Option<StopReason> {
         loop {
             match self.proposer.raft.catch_up().await {
                 Ok(()) => return None,
-                Err(RaftError::Fatal(_)) => return Some(End::Engine),
+                Err(RaftError::Fatal(_)) => return Some(StopReason::EngineStopped),
                 // The members may not have heard of this leader yet.
                 Err(RaftError::APIError(error)) => {
                     purlin_base::debug!(%error, term, "the controller waits for a quorum");
                 }
             }
             if self.term() != Some(term) {
-                return Some(End::Term);
+                return Some(StopReason::LeadershipLost);
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }
@@ -228,7 +228,7 @@ impl Shell {
 }
 
 /// The controller's in-memory state for one term.
-struct Work {
+struct TermState {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
     session_ms: u64,
@@ -244,12 +244,14 @@ struct Work {
     fencing: BTreeMap<NodeId, FencingChange>,
     proposing: bool,
     /// Dropping it ends that proposal's wait for leaders to drain.
-    draining: Option<oneshot::Sender<()>>,
-    roll_call: RollCall,
-    /// Registrations that would fence a broker before the roll call has.
-    parked: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
+    cancel_drain: Option<oneshot::Sender<()>>,
+    unconfirmed: UnconfirmedBrokers,
+    /// Registrations that wait until the unconfirmed brokers are fenced, because each would
+    /// otherwise fence its broker's earlier process on its own.
+    deferred_registrations: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
     registrations: Registrations,
-    beside: FuturesUnordered<BoxFuture<'static, Done>>,
+    /// The proposals and probes that are in flight.
+    jobs: FuturesUnordered<BoxFuture<'static, JobResult>>,
 }
 
 fn broker_view(broker: &Broker, image: &Image) -> BrokerView {
@@ -263,44 +265,45 @@ fn broker_view(broker: &Broker, image: &Image) -> BrokerView {
     }
 }
 
-impl Work {
-    fn new(shell: &Shell, image: &Arc<Image>) -> Self {
-        let options = &shell.options;
+impl TermState {
+    fn new(event_loop: &EventLoop, image: &Arc<Image>) -> Self {
+        let options = &event_loop.options;
         let config = LivenessConfig {
             session_ms: options.session_timeout_ms,
             heartbeat_ms: options.heartbeat_ms,
             repeat_ms: CONTROL_CALL_MS_MAX,
         };
-        let predecessor = shell.contacts.take_predecessor();
-        let is_after_outage = predecessor.is_none() && !shell.has_led;
+        let predecessor = event_loop.contacts.take_predecessor();
+        let is_after_outage = predecessor.is_none() && !event_loop.has_led;
         let mut this = Self {
-            proposer: Arc::clone(&shell.proposer),
-            peers: Arc::clone(&shell.peers),
+            proposer: Arc::clone(&event_loop.proposer),
+            peers: Arc::clone(&event_loop.peers),
             session_ms: options.session_timeout_ms,
             auto_leader_rebalance: options.auto_leader_rebalance,
             began: RunningInstant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
             voter_timeout: VoterTimeout::new(options.session_timeout_ms, is_after_outage),
-            links: LinkWatch::new(Arc::clone(&shell.contacts)),
+            links: LinkWatch::new(Arc::clone(&event_loop.contacts)),
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
             proposing: false,
-            draining: None,
-            roll_call: RollCall::default(),
-            parked: BTreeMap::new(),
+            cancel_drain: None,
+            unconfirmed: UnconfirmedBrokers::default(),
+            deferred_registrations: BTreeMap::new(),
             registrations: Registrations::default(),
-            beside: FuturesUnordered::new(),
+            jobs: FuturesUnordered::new(),
         };
         let brokers = image.brokers().map(|broker| broker_view(broker, image)).collect();
         this.step(Input::TermStarted(brokers));
-        let own = this.proposer.node_id;
-        let others = || image.brokers_alive().map(|broker| broker.id).filter(|id| *id != own);
-        if predecessor.is_none() && shell.peers.disconnections().is_some() {
-            this.roll_call = RollCall::of(others());
+        let local_id = this.proposer.node_id;
+        let others = || image.brokers_alive().map(|broker| broker.id).filter(|id| *id != local_id);
+        if predecessor.is_none() && event_loop.peers.disconnections().is_some() {
+            this.unconfirmed = UnconfirmedBrokers::of(others());
         }
         if let Some((predecessor, silence)) = predecessor {
-            // A full lease from a still earlier controller has run for at least that silence.
+            // The predecessor may hold a full lease from an earlier controller, but at least
+            // `silence` of that lease has elapsed.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
@@ -328,7 +331,7 @@ impl Work {
                     } else {
                         purlin_base::info!(node = %node_id, ?reason, "fencing a broker");
                     }
-                    self.roll_call.account_for(node_id);
+                    self.unconfirmed.confirm(node_id);
                     self.fence(node_id, broker_epoch, |change| change.fenced = true);
                 }
                 Output::Unfence { node_id, broker_epoch } => {
@@ -368,36 +371,37 @@ impl Work {
     /// Proposes the pending fencing changes. Only one proposal is in flight, and changes that arise
     /// meanwhile go into the next.
     fn propose_fencing(&mut self) {
-        // A fenced or demoted broker may be unable to drain, and its partitions are stalled already.
+        // A fenced or demoted broker may be unable to drain, and its partitions are stalled
+        // already.
         let only_stops = (self.fencing.values())
             .all(|change| !change.fenced && self.liveness.wants_shutdown(change.node_id));
         if self.fencing.values().any(|change| change.fenced) {
             // The drain in flight may be waiting for that very broker.
-            self.draining = None;
+            self.cancel_drain = None;
         }
-        if self.proposing || self.roll_call.is_open() {
+        if self.proposing || self.unconfirmed.is_waiting() {
             return;
         }
         if self.fencing.is_empty() {
-            for (command, reply) in std::mem::take(&mut self.parked).into_values() {
+            for (command, reply) in std::mem::take(&mut self.deferred_registrations).into_values() {
                 self.register(command, reply);
             }
             return;
         }
         self.proposing = true;
-        let (draining, interrupted) = oneshot::channel();
-        self.draining = only_stops.then_some(draining);
+        let (cancel_drain, interrupted) = oneshot::channel();
+        self.cancel_drain = only_stops.then_some(cancel_drain);
         let changes = std::mem::take(&mut self.fencing).into_values().collect();
         let proposer = Arc::clone(&self.proposer);
-        self.beside.push(Box::pin(async move {
+        self.jobs.push(Box::pin(async move {
             let command = Proposal::from(Command::ChangeFencing(ChangeFencing { changes }));
             let prepared = tokio::select! {
                 biased;
                 _ = interrupted => None,
                 prepared = proposer.handovers.prepare(&proposer, &command) => prepared,
             };
-            let (approved_transfers, _turn) = prepared.unzip();
-            let urgency = Urgency::Immediate(approved_transfers.unwrap_or_default());
+            let (approved_transfers, _commit_lock) = prepared.unzip();
+            let urgency = HandoverMode::Immediate(approved_transfers.unwrap_or_default());
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             match proposer.commit(command, urgency, within).await {
                 Ok(written) => {
@@ -410,20 +414,20 @@ impl Work {
                 }
                 Err(error) => purlin_base::info!(%error, "brokers were not fenced or unfenced yet"),
             }
-            Done::Fenced
+            JobResult::Fenced
         }));
     }
 
     fn probe(&mut self, node_id: NodeId, broker_epoch: BrokerEpoch) {
         let Some(broker) = self.image.broker(node_id) else { return };
         let probing = self.probe_address(broker);
-        self.beside.push(Box::pin(async move {
+        self.jobs.push(Box::pin(async move {
             let outcome = match probing.await {
-                Alive::Responds(found) => ProbeOutcome::Alive(found.incarnation),
+                Alive::Responds(probed) => ProbeOutcome::Alive(probed.incarnation),
                 Alive::Refused => ProbeOutcome::Refused,
                 Alive::Unknown => ProbeOutcome::Unknown,
             };
-            Done::Probed { node_id, broker_epoch, outcome }
+            JobResult::Probed { node_id, broker_epoch, outcome }
         }));
     }
 
@@ -434,30 +438,30 @@ impl Work {
         Box::pin(async move {
             match probing.await {
                 Alive::Refused if is_relayed => Alive::Unknown,
-                found => found,
+                probed => probed,
             }
         })
     }
 
-    fn done(&mut self, done: Done) {
-        match done {
-            Done::Probed { node_id, broker_epoch, outcome } => {
+    fn job_finished(&mut self, job_result: JobResult) {
+        match job_result {
+            JobResult::Probed { node_id, broker_epoch, outcome } => {
                 if outcome != ProbeOutcome::Unknown {
-                    self.roll_call.account_for(node_id);
+                    self.unconfirmed.confirm(node_id);
                 }
                 self.step(Input::Probed { node_id, broker_epoch, outcome });
             }
-            Done::Fenced => {
+            JobResult::Fenced => {
                 self.proposing = false;
                 self.propose_fencing();
             }
-            Done::Undecided(application, probe) => self.decide(application, probe),
-            Done::Registered(node_id) => self.registrations.settle(node_id),
-            Done::Other => {}
+            JobResult::Undecided(pending_registration, probe) => self.decide(pending_registration, probe),
+            JobResult::Registered(node_id) => self.registrations.settle(node_id),
+            JobResult::Other => {}
         }
     }
 
-    fn applied(&mut self, image: &Arc<Image>, delta: &Delta) {
+    fn on_applied(&mut self, image: &Arc<Image>, delta: &Delta) {
         let before = std::mem::replace(&mut self.image, Arc::clone(image));
         if self.auto_leader_rebalance {
             self.elect_preferred(plan_grown_leaders(before.state(), image.state(), delta));
@@ -470,24 +474,24 @@ impl Work {
         }
     }
 
-    fn take(&mut self, message: Message) {
+    fn handle_message(&mut self, message: Message) {
         match message {
             Message::Heartbeat(heartbeat, reply) => {
-                self.roll_call.account_for(heartbeat.node_id);
+                self.unconfirmed.confirm(heartbeat.node_id);
                 // The caller may have given up meanwhile.
                 drop(reply.send(Ok(self.heartbeat(heartbeat))));
             }
             Message::Suspected(node_id, incarnation) => {
                 // A lost connection of an earlier process says nothing about the current one.
-                if self.image.broker(node_id).is_some_and(|b| b.incarnation == incarnation) {
+                if self.image.broker(node_id).is_some_and(|broker| broker.incarnation == incarnation) {
                     self.step(Input::Suspected(node_id));
                 }
             }
             Message::Register(command, reply)
-                if self.roll_call.is_open() && self.image.is_alive(command.node_id) =>
+                if self.unconfirmed.is_waiting() && self.image.is_alive(command.node_id) =>
             {
-                self.roll_call.account_for(command.node_id);
-                self.parked.insert(command.node_id, (*command, reply));
+                self.unconfirmed.confirm(command.node_id);
+                self.deferred_registrations.insert(command.node_id, (*command, reply));
                 self.propose_fencing();
             }
             Message::Register(command, reply) => self.register(*command, reply),
@@ -501,7 +505,7 @@ impl Work {
         if !self.registrations.may_renew(process) {
             return BrokerHeartbeatResponse::RegisterAgain;
         }
-        let demoted = self.take_beat(Beat {
+        let demoted = self.handle_heartbeat(Beat {
             node_id,
             broker_epoch,
             incarnation: heartbeat.incarnation,
@@ -520,7 +524,7 @@ impl Work {
     }
 
     /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
-    fn take_beat(&mut self, mut beat: Beat) -> bool {
+    fn handle_heartbeat(&mut self, mut beat: Beat) -> bool {
         let node = beat.node_id;
         let image = Arc::clone(&self.image);
         let current = image.broker(node).filter(|broker| broker.epoch == beat.broker_epoch);
@@ -530,8 +534,9 @@ impl Work {
         };
         let applied_index = self.proposer.publisher.image().applied_count().saturating_sub(1);
         self.fitness.observe(self.now_ms(), &beat, applied_index);
-        // A stalled broker's session is left to expire, and it stays fenced until it moves. One
-        // that accepts no connections will stall, and its followers cannot fetch.
+        // A stalled broker's session is left to expire, and it stays fenced until it applies
+        // entries again. A broker that accepts no connections will stall, and its followers cannot
+        // fetch.
         let stalled = self.fitness.is_stalled(node) || self.links.is_unreachable(node);
         if !stalled || broker.fenced {
             beat.ready &= !stalled;
@@ -566,8 +571,8 @@ impl Work {
             self.proposer.raft.membership().voter_ids().map(node_id).collect();
         self.links.note_missed(self.liveness.check_voters(now_ms, &voters));
         self.step(Input::Tick);
-        if self.roll_call.is_open() && now_ms >= self.session_ms {
-            self.close_roll_call();
+        if self.unconfirmed.is_waiting() && now_ms >= self.session_ms {
+            self.fence_unconfirmed();
         }
     }
 
@@ -577,11 +582,12 @@ impl Work {
         self.voter_timeout.silent_nodes(self.now_ms(), &self.liveness, &self.fitness, is_exempt)
     }
 
-    /// Parked brokers send no heartbeats, so [`Liveness`] takes this controller for cut off, and
-    /// holds the expired sessions. Their calls show that it is not.
-    fn close_roll_call(&mut self) {
-        let is_reached = self.parked.keys().any(|id| *id != self.proposer.node_id);
-        for id in self.roll_call.close().into_iter().filter(|_| is_reached) {
+    /// Fences the brokers that stayed unconfirmed. Brokers with a deferred registration send no
+    /// heartbeats, so [`Liveness`] assumes that this controller is cut off and expires no session.
+    /// A deferred registration from another node proves that it is reachable.
+    fn fence_unconfirmed(&mut self) {
+        let is_reachable = self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);
+        for id in self.unconfirmed.take_remaining().into_iter().filter(|_| is_reachable) {
             if let Some(epoch) = self.image.broker(id).map(|broker| broker.epoch) {
                 self.fence(id, epoch, |change| change.fenced = true);
             }
@@ -590,37 +596,37 @@ impl Work {
     }
 
     /// Moves leaders that would need a relay to commit.
-    fn follow_links(&mut self) {
+    fn move_leaders_off_broken_links(&mut self) {
         let moves = self.links.tick(self.now_ms(), &self.image);
-        if moves.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
+        if moves.is_empty() || self.jobs.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }
         purlin_base::info!(partitions = moves.len(), "moving leaders away from broken links");
         let proposer = Arc::clone(&self.proposer);
-        self.beside.push(Box::pin(async move {
+        self.jobs.push(Box::pin(async move {
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             if let Err(error) = proposer.write(Extension::MoveLeaders(moves), within).await {
                 purlin_base::info!(%error, "leaders were not moved; trying again");
             }
-            Done::Other
+            JobResult::Other
         }));
     }
 
     fn elect_preferred(&mut self, mut partitions: Vec<(String, PartitionIndex)>) {
         partitions.retain(|(topic, index)| self.links.may_prefer(&self.image, topic, *index));
-        if partitions.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
+        if partitions.is_empty() || self.jobs.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }
         purlin_base::info!(partitions = partitions.len(), "preferred replicas lead again");
         let proposer = Arc::clone(&self.proposer);
-        self.beside.push(Box::pin(async move {
+        self.jobs.push(Box::pin(async move {
             let elect =
                 ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(partitions) };
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             if let Err(error) = handover::elect_preferred(&proposer, elect, within).await {
                 purlin_base::info!(%error, "preferred leaders were not elected; trying again later");
             }
-            Done::Other
+            JobResult::Other
         }));
     }
 }

@@ -1,9 +1,9 @@
 //! Validates clients' commands against the controller's current state, then proposes them.
 //!
-//! Invariant: planning runs on the blocking pool. Raft and the heartbeats share two threads with this
-//! code, and placing thousands of partitions takes longer than an election timeout.
+//! Invariant: planning runs on the blocking pool. Raft and the heartbeats share two threads with
+//! this code, and placing thousands of partitions takes longer than an election timeout.
 
-use super::super::controller::proposer::{Proposer, Written};
+use super::super::controller::proposer::{Proposer, ProposalResult};
 use super::super::state::configs::{defaults, voters};
 use super::super::state::{
     self, Command, Delta, Refusal, RefusalKind, Response, UnregisterBroker, features, growth,
@@ -25,18 +25,18 @@ const TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 /// Serialises validated commands, so that each sees the effect of those before it.
 #[derive(Debug)]
 pub(super) struct Validator {
-    turn: Arc<Mutex<()>>,
+    validation_lock: Arc<Mutex<()>>,
     /// This node's `purlin.metadata.voters`.
-    pub(super) own_voters: usize,
+    pub(super) configured_voters: usize,
     pub(super) succession: Succession,
 }
 
-/// The right to validate and propose, until it is dropped and its planning has ended.
-struct Turn(Arc<OwnedMutexGuard<()>>);
+/// Holds the validation lock until it is dropped and its blocking work has ended.
+struct ValidationGuard(Arc<OwnedMutexGuard<()>>);
 
-impl Turn {
-    async fn take(turn: &Arc<Mutex<()>>) -> Self {
-        Self(Arc::new(Arc::clone(turn).lock_owned().await))
+impl ValidationGuard {
+    async fn take(lock: &Arc<Mutex<()>>) -> Self {
+        Self(Arc::new(Arc::clone(lock).lock_owned().await))
     }
 
     /// Runs `work` on the blocking pool. The work keeps the lock if its caller gives up, so
@@ -45,17 +45,17 @@ impl Turn {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = Arc::clone(&self.0);
+        let guard = Arc::clone(&self.0);
         let done = spawn::blocking("validation", move || {
-            let _turn = turn;
+            let _guard = guard;
             work()
         });
         done.await
             .ok_or_else(|| Error::Failed("validation failed; see the controller's log".to_owned()))
     }
 
-    /// As [`Self::run`], but fails if the term changes meanwhile, because another controller may have
-    /// changed the state that the plan is based on.
+    /// As [`Self::run`], but fails if the term changes meanwhile, because another controller may
+    /// have changed the state that the plan is based on.
     async fn plan<T: Send + 'static>(
         &self,
         proposer: &Proposer,
@@ -69,8 +69,8 @@ impl Turn {
 }
 
 impl Validator {
-    pub(super) fn new(own_voters: usize, succession: Succession) -> Self {
-        Self { turn: Arc::default(), own_voters, succession }
+    pub(super) fn new(configured_voters: usize, succession: Succession) -> Self {
+        Self { validation_lock: Arc::default(), configured_voters, succession }
     }
 
     /// Stores the number of voters if the controller that raised the metadata version could not.
@@ -78,7 +78,7 @@ impl Validator {
         if !voters::is_missing(proposer.publisher.image().state()) {
             return;
         }
-        if let Ok(_turn) = timeout(TIMEOUT, self.turn.lock()).await {
+        if let Ok(_guard) = timeout(TIMEOUT, self.validation_lock.lock()).await {
             self.store_voters(proposer).await;
         }
     }
@@ -93,7 +93,7 @@ impl Validator {
         if !voters::is_missing(image.state()) {
             return;
         }
-        let count = membership::cluster_view(proposer, image.state(), self.own_voters).target;
+        let count = membership::cluster_view(proposer, image.state(), self.configured_voters).target;
         let (entry, _) = validated::validate(image.state(), &voters::store(count));
         if let Err(error) = proposer.write(entry, TIMEOUT).await {
             purlin_base::info!(%error, "the number of voters was not stored; trying again");
@@ -105,11 +105,11 @@ impl Validator {
         proposer: &Proposer,
         command: Command,
         now: TimestampMs,
-    ) -> Result<Written, Error> {
-        let validates =
+    ) -> Result<ProposalResult, Error> {
+        let needs_validation =
             matches!(command, Command::UpdateFeatures(_) | Command::UnregisterBroker(_))
                 || validated::needs_validation(&command);
-        if !validates {
+        if !needs_validation {
             return proposer.write(command, TIMEOUT).await;
         }
         let written = timeout(TIMEOUT, self.validate_and_write(proposer, command, now)).await;
@@ -121,8 +121,8 @@ impl Validator {
         proposer: &Proposer,
         command: Command,
         now: TimestampMs,
-    ) -> Result<Written, Error> {
-        let turn = while_leading(proposer, Turn::take(&self.turn)).await?;
+    ) -> Result<ProposalResult, Error> {
+        let guard = while_leading(proposer, ValidationGuard::take(&self.validation_lock)).await?;
         let log_end = catch_up(proposer).await?;
         let image = proposer.publisher.image();
         if let Command::UpdateFeatures(update) = &command {
@@ -133,17 +133,18 @@ impl Validator {
                 return Ok(written);
             };
             let response = Response::UpdateFeatures(vec![Err(refusal); update.levels.len()]);
-            return Ok(Written { response, applied_count: image.applied_count() });
+            return Ok(ProposalResult { response, applied_count: image.applied_count() });
         }
         if let Command::UnregisterBroker(removal) = &command {
             let node = removal.node_id;
-            return unregister(proposer, &self.succession, &turn, &image, log_end, node, now).await;
+            return unregister(proposer, &self.succession, &guard, &image, log_end, node, now).await;
         }
-        write_validated(proposer, &turn, image.state(), command, now).await
+        write_validated(proposer, &guard, image.state(), command, now).await
     }
 }
 
-/// Waits until the whole log is applied, because a new leader's state lags it. Returns its end.
+/// Waits until the whole log is applied, because a new leader's state lags it. Returns the log's
+/// end index.
 async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
     let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
     while_leading(proposer, proposer.publisher.wait_applied(log_end)).await?;
@@ -154,12 +155,12 @@ async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
 async fn unregister(
     proposer: &Proposer,
     succession: &Succession,
-    turn: &Turn,
+    guard: &ValidationGuard,
     image: &Image,
     log_end: u64,
     node: NodeId,
     now: TimestampMs,
-) -> Result<Written, Error> {
+) -> Result<ProposalResult, Error> {
     let command = Command::UnregisterBroker(UnregisterBroker { node_id: node });
     let mut after = image.state().clone();
     let removal = command.clone();
@@ -167,9 +168,9 @@ async fn unregister(
         let response = state::apply(&mut after, log_end, removal, &mut Delta::default());
         (after, response)
     };
-    let (after, response) = turn.plan(proposer, dry_run).await?;
+    let (after, response) = guard.plan(proposer, dry_run).await?;
     if response != Response::UnregisterBroker(Ok(())) {
-        return Ok(Written { response, applied_count: image.applied_count() });
+        return Ok(ProposalResult { response, applied_count: image.applied_count() });
     }
     // A removed node stops at once, so its successor commits the removal.
     if node == proposer.node_id
@@ -177,7 +178,7 @@ async fn unregister(
     {
         return Err(proposer.not_controller());
     }
-    let Some(_turn) = while_leading(proposer, membership::withdraw_vote(proposer, node)).await?
+    let Some(_guard) = while_leading(proposer, membership::withdraw_vote(proposer, node)).await?
     else {
         let message = format!(
             "the metadata quorum needs the vote of node {node}, because too few other nodes are up \
@@ -185,14 +186,14 @@ async fn unregister(
         );
         let refusal = Refusal::new(RefusalKind::PolicyViolation, message);
         let response = Response::UnregisterBroker(Err(refusal));
-        return Ok(Written { response, applied_count: image.applied_count() });
+        return Ok(ProposalResult { response, applied_count: image.applied_count() });
     };
     if let Some(retention) = defaults::retention(image.state(), &after) {
-        let written = write_validated(proposer, turn, image.state(), retention, now).await?;
+        let written = write_validated(proposer, guard, image.state(), retention, now).await?;
         if let Response::AlterConfigs(outcomes) = &written.response
             && let Some(refused) = outcomes.iter().find(|outcome| outcome.is_err())
         {
-            return Ok(Written {
+            return Ok(ProposalResult {
                 response: Response::UnregisterBroker(refused.clone()),
                 ..written
             });
@@ -207,17 +208,17 @@ async fn unregister(
 
 async fn write_validated(
     proposer: &Proposer,
-    turn: &Turn,
+    guard: &ValidationGuard,
     state: &state::State,
     command: Command,
     now: TimestampMs,
-) -> Result<Written, Error> {
+) -> Result<ProposalResult, Error> {
     let before = state.clone();
     let validate = move || validated::validate(&before, &command);
-    let (entry, response) = turn.plan(proposer, validate).await?;
+    let (entry, response) = guard.plan(proposer, validate).await?;
     // An entry without accepted items is committed too: it proves that the state was current.
     let written = proposer.write(growth::dated(entry, now), TIMEOUT).await?;
-    Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
+    Ok(ProposalResult { response: validated::with_conflicts(response, written.response), ..written })
 }
 
 /// Waits, unless this node stops leading first. The caller may then retry elsewhere.
@@ -245,18 +246,18 @@ mod tests {
         let lock = Arc::<Mutex<()>>::default();
         let (begin, begun) = oneshot::channel();
         let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
-        let turn = Turn::take(&lock).await;
+        let guard = ValidationGuard::take(&lock).await;
         let work = move || {
             begin.send(()).expect("awaited");
             released.recv_timeout(Duration::from_secs(60))
         };
         tokio::select! {
-            _ = turn.run(work) => panic!("the work was not released"),
+            _ = guard.run(work) => panic!("the work was not released"),
             _ = begun => {}
         }
-        drop(turn);
+        drop(guard);
         assert!(lock.try_lock().is_err());
         release.send(()).expect("the work waits");
-        assert_eq!(Turn::take(&lock).await.run(|| 7).await.ok(), Some(7));
+        assert_eq!(ValidationGuard::take(&lock).await.run(|| 7).await.ok(), Some(7));
     }
 }

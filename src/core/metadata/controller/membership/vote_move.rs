@@ -1,10 +1,10 @@
-//! Moves a vote from one node to another on an operator's order. [`plan`] decides and is pure.
+//! Moves a vote from one node to another at an operator's request. [`plan`] decides and is pure.
 //!
 //! The choice is stored nowhere but in the membership. It lasts because the controller changes
 //! working voters only to spread them over the racks, and a move that would cause that is refused.
 
 use super::succession::{Succession, SuccessorCriteria};
-use super::{Change, View, commit_change, swapped};
+use super::{Change, View, commit_change, with_vote_moved};
 use crate::Error;
 use crate::controller::proposer::Proposer;
 use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// Why a vote, or the controller's role, is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Objection {
+pub(crate) enum MoveRefusal {
     #[error("there is no node {0}; `purlin quorum` shows the nodes")]
     Unknown(u64),
     #[error("the voters are changing; repeat the command in a moment")]
@@ -23,7 +23,7 @@ pub(crate) enum Objection {
     #[error("node {0} has no vote; `purlin quorum` shows the voters")]
     NoVote(u64),
     #[error("node {0} votes already; `purlin quorum` shows the learners")]
-    Votes(u64),
+    AlreadyVoter(u64),
     #[error("node {0} was removed from the cluster; `purlin quorum` shows the learners")]
     Removed(u64),
     #[error("node {0} is down or not ready; start it, or see `purlin cluster health`")]
@@ -62,33 +62,34 @@ pub(crate) enum Objection {
 }
 
 /// The voters after the move. They are the present ones if the vote has moved already.
-pub(crate) fn plan(view: &View, from: u64, to: u64) -> Result<BTreeSet<u64>, Objection> {
-    view.nodes.get(&from).ok_or(Objection::Unknown(from))?;
-    let successor = view.nodes.get(&to).ok_or(Objection::Unknown(to))?;
-    let [voters] = view.voters.as_slice() else { return Err(Objection::Changing) };
+pub(crate) fn plan(view: &View, from: u64, to: u64) -> Result<BTreeSet<u64>, MoveRefusal> {
+    view.nodes.get(&from).ok_or(MoveRefusal::Unknown(from))?;
+    let successor = view.nodes.get(&to).ok_or(MoveRefusal::Unknown(to))?;
+    let [voters] = view.voters.as_slice() else { return Err(MoveRefusal::Changing) };
     match (voters.contains(&from), voters.contains(&to)) {
         (false, true) => Ok(voters.clone()),
-        (false, false) => Err(Objection::NoVote(from)),
-        (true, true) => Err(Objection::Votes(to)),
-        _ if successor.removed => Err(Objection::Removed(to)),
-        _ if !successor.alive || successor.diverged => Err(Objection::Down(to)),
-        _ if successor.draining => Err(Objection::Drained(to)),
-        _ if !view.is_promotable(to) => Err(Objection::Behind(to)),
-        _ if is_undone(view, voters, from, to) => {
+        (false, false) => Err(MoveRefusal::NoVote(from)),
+        (true, true) => Err(MoveRefusal::AlreadyVoter(to)),
+        _ if successor.removed => Err(MoveRefusal::Removed(to)),
+        _ if !successor.alive || successor.diverged => Err(MoveRefusal::Down(to)),
+        _ if successor.draining => Err(MoveRefusal::Drained(to)),
+        _ if !view.is_promotable(to) => Err(MoveRefusal::Behind(to)),
+        _ if would_be_reverted(view, voters, from, to) => {
             let is_better =
-                |id: &u64| view.is_spare(voters, *id) && !is_undone(view, voters, from, *id);
+                |id: &u64| view.is_spare(voters, *id) && !would_be_reverted(view, voters, from, *id);
             let better = view.members.keys().copied().find(is_better);
-            Err(better.map_or(Objection::LastOfRack(from), Objection::BetterRack))
+            Err(better.map_or(MoveRefusal::LastOfRack(from), MoveRefusal::BetterRack))
         }
-        _ => Ok(swapped(voters, from, to)),
+        _ => Ok(with_vote_moved(voters, from, to)),
     }
 }
 
-/// Whether the move crowds a rack while a learner could even that out.
-fn is_undone(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) -> bool {
+/// Whether the controller would undo the move, because it makes the racks' votes uneven and a
+/// learner could even them out.
+fn would_be_reverted(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) -> bool {
     view.rack(from) != view.rack(to)
         && view.votes_in_rack(voters, to) >= view.votes_in_rack(voters, from)
-        && view.uneven_pair(&swapped(voters, from, to)).is_some()
+        && view.uneven_pair(&with_vote_moved(voters, from, to)).is_some()
         && !Mutant::MoveCrowdsRack.is_active()
 }
 
@@ -99,28 +100,28 @@ pub(crate) async fn serve(
     order: VoteMove,
     is_dry_run: bool,
 ) -> Result<MoveOutcome, Error> {
-    let refused = |objection: Objection| Ok(MoveOutcome::Refused(objection.to_string()));
-    let (_turn, view) = succession.begin_order().await?;
+    let refused = |refusal: MoveRefusal| Ok(MoveOutcome::Refused(refusal.to_string()));
+    let (_membership_guard, view) = succession.begin_operator_request().await?;
     let voters = match plan(&view, raft_id(order.from), raft_id(order.to)) {
         Ok(voters) => voters,
-        Err(objection) => return refused(objection),
+        Err(refusal) => return refused(refusal),
     };
     let ids = voters.iter().copied().map(node_id).collect();
     if view.voters.last() == Some(&voters) {
         return Ok(MoveOutcome::Unchanged(ids));
     }
-    let is_own = order.from == proposer.node_id;
+    let moves_own_vote = order.from == proposer.node_id;
     // An only voter has no successor until its vote has moved.
-    if is_own && voters.len() > 1 {
+    if moves_own_vote && voters.len() > 1 {
         let successor = match succession.find(&view, SuccessorCriteria::Any).await {
             Ok(successor) => successor,
-            Err(objection) => return refused(objection),
+            Err(refusal) => return refused(refusal),
         };
         if !is_dry_run {
-            return match succession.pass_to(successor).await {
+            return match succession.transfer_role_to(successor).await {
                 // The caller then asks the new controller.
-                Some(next) if next != view.own => Err(proposer.not_controller()),
-                _ => refused(Objection::NoTakeover(successor)),
+                Some(next) if next != view.local_id => Err(proposer.not_controller()),
+                _ => refused(MoveRefusal::NoTakeover(successor)),
             };
         }
     }
@@ -128,11 +129,11 @@ pub(crate) async fn serve(
         return Err(Error::Timeout(MEMBERSHIP_CHANGE_MS_MAX));
     }
     // If this fails, the controller tries again by itself, because it has no vote.
-    if is_own
+    if moves_own_vote
         && !is_dry_run
         && let Ok(successor) = succession.find(&succession.view(), SuccessorCriteria::Any).await
     {
-        succession.pass_to(successor).await;
+        succession.transfer_role_to(successor).await;
     }
     Ok(MoveOutcome::Moved(ids))
 }
@@ -166,31 +167,31 @@ mod tests {
             change(&mut five);
             plan(&five, 3, 4).err()
         };
-        assert_eq!(after(|view| node(view, 4).removed = true), Some(Objection::Removed(4)));
-        assert_eq!(after(|view| node(view, 4).alive = false), Some(Objection::Down(4)));
-        assert_eq!(after(|view| node(view, 4).diverged = true), Some(Objection::Down(4)));
-        assert_eq!(after(|view| node(view, 4).draining = true), Some(Objection::Drained(4)));
-        assert_eq!(after(|view| view.own = 3), None);
-        assert_eq!(after(|view| view.voters.push([1].into())), Some(Objection::Changing));
+        assert_eq!(after(|view| node(view, 4).removed = true), Some(MoveRefusal::Removed(4)));
+        assert_eq!(after(|view| node(view, 4).alive = false), Some(MoveRefusal::Down(4)));
+        assert_eq!(after(|view| node(view, 4).diverged = true), Some(MoveRefusal::Down(4)));
+        assert_eq!(after(|view| node(view, 4).draining = true), Some(MoveRefusal::Drained(4)));
+        assert_eq!(after(|view| view.local_id = 3), None);
+        assert_eq!(after(|view| view.voters.push([1].into())), Some(MoveRefusal::Changing));
 
         let mut five = view(5, &[1, 2, 3], 3);
-        assert_eq!(plan(&five, 9, 2), Err(Objection::Unknown(9)));
-        assert_eq!(plan(&five, 2, 9), Err(Objection::Unknown(9)));
-        assert_eq!(plan(&five, 2, 3), Err(Objection::Votes(3)));
-        assert_eq!(plan(&five, 4, 5), Err(Objection::NoVote(4)));
+        assert_eq!(plan(&five, 9, 2), Err(MoveRefusal::Unknown(9)));
+        assert_eq!(plan(&five, 2, 9), Err(MoveRefusal::Unknown(9)));
+        assert_eq!(plan(&five, 2, 3), Err(MoveRefusal::AlreadyVoter(3)));
+        assert_eq!(plan(&five, 4, 5), Err(MoveRefusal::NoVote(4)));
         assert_eq!(plan(&view(2, &[1], 1), 1, 2), Ok(BTreeSet::from([2])));
         for lag in [None, Some(MEMBERSHIP_LAG_ENTRIES_MAX + 1)] {
             five.members.get_mut(&4).expect("there").lag = lag;
-            assert_eq!(plan(&five, 3, 4), Err(Objection::Behind(4)));
+            assert_eq!(plan(&five, 3, 4), Err(MoveRefusal::Behind(4)));
         }
     }
 
     #[test]
     fn a_move_that_crowds_a_rack_is_refused_and_the_advice_works() {
         let mut racked = in_racks(view(5, &[1, 2, 3], 3), "abcac");
-        assert_eq!(plan(&racked, 3, 4), Err(Objection::BetterRack(5)));
+        assert_eq!(plan(&racked, 3, 4), Err(MoveRefusal::BetterRack(5)));
         assert!(plan(&racked, 3, 5).is_ok());
-        assert_eq!(plan(&racked, 2, 4), Err(Objection::LastOfRack(2)));
+        assert_eq!(plan(&racked, 2, 4), Err(MoveRefusal::LastOfRack(2)));
         node(&mut racked, 2).draining = true;
         assert!(plan(&racked, 2, 4).is_ok());
     }
@@ -207,7 +208,7 @@ mod tests {
             let before = in_racks(view(count, voters, voters.len()), racks);
             for &from in &voters[1..] {
                 for to in voters.len() as u64 + 1..=count {
-                    let moved = swapped(&before.voters[0], from, to);
+                    let moved = with_vote_moved(&before.voters[0], from, to);
                     let mut after = View { voters: vec![moved.clone()], ..before.clone() };
                     let stays = settle(&mut after, &[]) == Vec::from_iter(moved);
                     assert_eq!(plan(&before, from, to).is_ok(), stays, "{racks}: {from} to {to}");

@@ -43,7 +43,7 @@ impl Rebalancer {
             let is_idle = idle.is_some_and(|(since, applied_count)| {
                 since.elapsed() < SIZES_AGE_MAX && applied_count == image.applied_count()
             });
-            sizes.take_if(|(taken, _)| taken.elapsed() >= SIZES_AGE_MAX);
+            sizes.take_if(|(collected_at, _)| collected_at.elapsed() >= SIZES_AGE_MAX);
             if !is_idle {
                 idle = Some((RunningInstant::now(), image.applied_count()));
                 healer.note_failed(now_ms(), image.state(), self.timeout_setting());
@@ -63,7 +63,7 @@ impl Rebalancer {
                     sizes = self
                         .replica_sizes()
                         .await
-                        .map(|all| (RunningInstant::now(), Arc::new(all)));
+                        .map(|collected| (RunningInstant::now(), Arc::new(collected)));
                 }
                 let Some((_, sizes)) = sizes.clone() else { continue };
                 let image = self.proposer.publisher.image();
@@ -74,7 +74,8 @@ impl Rebalancer {
                 if let Some(change) = change
                     && !self.commit_healing(change).await
                 {
-                    // Its own entry must not make the same plan be proposed again at once.
+                    // The refused entry raises the applied count, which must not trigger the same
+                    // plan again at once.
                     idle = Some((
                         RunningInstant::now(),
                         self.proposer.publisher.image().applied_count(),
@@ -143,7 +144,8 @@ impl Rebalancer {
         status.racks = healer.shared_racks();
     }
 
-    /// Whether a node that stays down is replaced. None is until this node's settings are known.
+    /// Whether a node that stays down is replaced. No node is replaced until this node's settings
+    /// are known.
     pub(crate) fn may_replace(&self, state: &State, node: NodeId) -> bool {
         self.node.get().is_some() && state.may_replace(node, self.timeout_setting())
     }
@@ -155,11 +157,11 @@ impl Rebalancer {
     /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
     /// disks and the shared racks.
     pub(crate) fn healing_status(&self) -> HealingStatus {
-        let known = self.proposer.publisher.image().state().healing_status(self.timeout_setting());
+        let stored_status = self.proposer.publisher.image().state().healing_status(self.timeout_setting());
         if !self.proposer.leads() {
-            return known;
+            return stored_status;
         }
         let HealingStatus { down, disks, racks, .. } = self.healing.lock().clone();
-        HealingStatus { down, disks, racks, ..known }
+        HealingStatus { down, disks, racks, ..stored_status }
     }
 }

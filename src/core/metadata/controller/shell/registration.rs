@@ -1,6 +1,6 @@
 //! Carries out what `ownership::Registrations` decides about a broker's request to register.
 
-use super::{Done, Registered, Reply, Work};
+use super::{JobResult, Registered, Reply, TermState};
 use crate::Error;
 use crate::controller::proposer::Proposer;
 use crate::limits::CONTROLLER_QUEUE_MAX;
@@ -19,24 +19,24 @@ const PAUSE: Duration = Duration::from_millis(50);
 const COMMIT_MAX: Duration = Duration::from_secs(600);
 
 /// A request to register that has no response yet.
-pub(super) struct Application {
+pub(super) struct PendingRegistration {
     command: RegisterBroker,
     reply: Reply<Registered>,
 }
 
-impl Work {
+impl TermState {
     /// Registers a broker, unless another process with its id lives.
     pub(super) fn register(&mut self, command: RegisterBroker, reply: Reply<Registered>) {
-        if self.beside.len() >= CONTROLLER_QUEUE_MAX {
+        if self.jobs.len() >= CONTROLLER_QUEUE_MAX {
             drop(reply.send(Err(Error::Overloaded)));
             return;
         }
-        self.decide(Box::new(Application { command, reply }), None);
+        self.decide(Box::new(PendingRegistration { command, reply }), None);
     }
 
-    pub(super) fn decide(&mut self, application: Box<Application>, probe: Option<Probe>) {
-        let node = application.command.node_id;
-        let applicant = Process { node, incarnation: application.command.incarnation };
+    pub(super) fn decide(&mut self, request: Box<PendingRegistration>, probe: Option<Probe>) {
+        let node = request.command.node_id;
+        let applicant = Process { node, incarnation: request.command.incarnation };
         let image = Arc::clone(&self.image);
         let broker = image.broker(node);
         let holder = broker.map(|broker| Holder {
@@ -47,22 +47,22 @@ impl Work {
         match self.registrations.decide(applicant, holder, probe) {
             Decision::Admit => {
                 let proposer = Arc::clone(&self.proposer);
-                let Application { command, reply } = *application;
-                self.beside.push(Box::pin(async move {
+                let PendingRegistration { command, reply } = *request;
+                self.jobs.push(Box::pin(async move {
                     drop(reply.send(write_registration(&proposer, command).await));
-                    Done::Registered(node)
+                    JobResult::Registered(node)
                 }));
             }
-            Decision::Probe => self.probe_holder(registered(), application),
+            Decision::Probe => self.probe_holder(registered(), request),
             // The caller's timeout bounds the wait.
-            Decision::Wait if application.reply.is_closed() => {}
-            Decision::Wait => self.beside.push(Box::pin(async move {
+            Decision::Wait if request.reply.is_closed() => {}
+            Decision::Wait => self.jobs.push(Box::pin(async move {
                 tokio::time::sleep(PAUSE).await;
-                Done::Undecided(application, None)
+                JobResult::Undecided(request, None)
             })),
             Decision::Refuse => {
-                let refusal = duplicate(node, &registered().rpc);
-                drop(application.reply.send(Ok((Err(refusal), image.applied_count()))));
+                let refusal = duplicate_broker_refusal(node, &registered().rpc);
+                drop(request.reply.send(Ok((Err(refusal), image.applied_count()))));
             }
         }
     }
@@ -77,11 +77,11 @@ impl Work {
             && ages.iter().any(|(id, age_ms)| *id == node && *age_ms < self.session_ms)
     }
 
-    fn probe_holder(&mut self, broker: &Broker, application: Box<Application>) {
+    fn probe_holder(&mut self, broker: &Broker, request: Box<PendingRegistration>) {
         let probing = self.probe_address(broker);
         let registered = (self.proposer.cluster_id, broker.id);
         let holder = broker.incarnation;
-        self.beside.push(Box::pin(async move {
+        self.jobs.push(Box::pin(async move {
             let found = match probing.await {
                 Alive::Responds(found) if (found.cluster_id, found.node_id) == registered => {
                     Presence::Responds(found.incarnation)
@@ -89,12 +89,12 @@ impl Work {
                 Alive::Responds(_) | Alive::Refused => Presence::Absent,
                 Alive::Unknown => Presence::Unknown,
             };
-            Done::Undecided(application, Some(Probe { holder, found }))
+            JobResult::Undecided(request, Some(Probe { holder, found }))
         }));
     }
 }
 
-fn duplicate(node_id: NodeId, rpc: &str) -> Refusal {
+fn duplicate_broker_refusal(node_id: NodeId, rpc: &str) -> Refusal {
     Refusal::new(
         RefusalKind::DuplicateBroker,
         format!(
