@@ -5,14 +5,15 @@ use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// On a disk that is always slow, a write is overdue after this many times the previous one's time.
+/// On a disk that is always slow, a write is overdue after this multiple of the previous write's
+/// duration.
 const OVERDUE_WRITES: u32 = 8;
 /// Cap on the write time that timeouts adapt to.
 const WRITE_TIME_MS_MAX: u64 = 1_000;
 
-/// The current and the previous write; openraft makes one at a time. Clones share them.
+/// Times the current and the previous write; openraft makes one at a time. Clones share the times.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Activity(Arc<Mutex<Times>>);
+pub(super) struct WriteTimer(Arc<Mutex<Times>>);
 
 #[derive(Debug, Default)]
 struct Times {
@@ -23,9 +24,9 @@ struct Times {
 
 /// A write in flight, until dropped.
 #[derive(Debug)]
-pub(super) struct Write(Activity);
+pub(super) struct Write(WriteTimer);
 
-impl Activity {
+impl WriteTimer {
     pub(super) fn begin(&self) -> Write {
         self.0.lock().began = Some(RunningInstant::now());
         Write(self.clone())

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Milliseconds that an election waits beyond the lease after the leader disconnected. This allows
 /// for timer granularity, and for members that heard the leader a little later.
-const RAFT_HASTE_MARGIN_MS: u64 = 20;
+const DISCONNECT_MARGIN_MS: u64 = 20;
 /// Milliseconds between the elections of two members that lost the same leader. This is about what
 /// one election takes, including the syncs of its votes.
-const RAFT_HASTE_STAGGER_MS: u64 = 100;
+const ELECTION_STAGGER_MS: u64 = 100;
 /// Leases for which a follower believes a leader that responds to polls but sends nothing.
 const BUSY_LEADER_LEASES: u32 = 12;
 /// How often an election timeout doubles.
@@ -44,8 +44,8 @@ impl Voter {
         let mut attempts = Attempts::default();
         let mut releases = self.raft.releases();
         loop {
-            let left = self.time_left(attempts.elections);
-            if left == Some(Duration::ZERO) {
+            let remaining = self.time_left(attempts.elections);
+            if remaining == Some(Duration::ZERO) {
                 self.attempt(&mut attempts).await;
                 continue;
             }
@@ -56,8 +56,8 @@ impl Voter {
                 attempts = Attempts::default();
             }
             // The interval is short enough to notice a disconnection before the lease ends.
-            let look = self.timing().lease() / 4;
-            let pause = left.filter(|left| *left <= look).map_or_else(|| pulse::sleep(look), sleep);
+            let check_interval = self.timing().lease() / 4;
+            let pause = remaining.filter(|remaining| *remaining <= check_interval).map_or_else(|| pulse::sleep(check_interval), sleep);
             tokio::select! {
                 () = pause => {}
                 _ = releases.changed() => {}
@@ -65,7 +65,7 @@ impl Voter {
         }
     }
 
-    /// The time until this member may stand; `None` if it may not.
+    /// The time until this member may start an election, or `None` if it is not eligible.
     fn time_left(&self, elections: u32) -> Option<Duration> {
         let vote = self.log().vote();
         let timing = self.timing();
@@ -83,12 +83,12 @@ impl Voter {
         let leader_contact = *self.leader_contact();
         let election = Duration::from_millis(timing.election_ms_min);
         let silence = match (vote.committed, leader_contact.disconnected) {
-            (true, true) => timing.lease() + Duration::from_millis(RAFT_HASTE_MARGIN_MS),
+            (true, true) => timing.lease() + Duration::from_millis(DISCONNECT_MARGIN_MS),
             (true, false) => timing.lease() + election,
             (false, _) => backed_off(election, elections),
         };
         // Voters with faster disks go first.
-        let stagger = Duration::from_millis(RAFT_HASTE_STAGGER_MS * rank)
+        let stagger = Duration::from_millis(ELECTION_STAGGER_MS * rank)
             + 2 * self.log().activity().write_time();
         Some((silence + stagger).saturating_sub(leader_contact.at.elapsed()))
     }
@@ -102,7 +102,7 @@ impl Voter {
         let poll = self.poll(backed_off(PAUSE, attempts.polls), enough).await;
         let round_trip = began.elapsed();
         // A cold start still waits for a longer log, which may have what a rollback has lost.
-        let waived = self.with_waivers(poll.clone()).await;
+        let poll_with_waivers = self.with_waivers(poll.clone()).await;
         let silence = self.leader_contact().at.elapsed();
         let candidate = Candidate {
             id: self.id,
@@ -112,7 +112,7 @@ impl Voter {
             defers: attempts.polls < DEFERRALS_MAX,
         };
         attempts.polls = attempts.polls.saturating_add(1);
-        let outcome = candidate.decide(&voters, &waived);
+        let outcome = candidate.decide(&voters, &poll_with_waivers);
         let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
         let campaigns =
             outcome != PreVoteOutcome::Wait && self.cold_start.permits(self, &poll, is_due).await;
@@ -129,7 +129,7 @@ impl Voter {
                  log, which may lack committed changes"
             );
         }
-        self.network.switches.count_rolled_back.store(after_loss, Ordering::Relaxed);
+        self.network.flags.count_rolled_back.store(after_loss, Ordering::Relaxed);
         self.start_election(&candidate, &poll).await;
         self.await_leader(round_trip, attempts.elections).await;
         attempts.elections = attempts.elections.saturating_add(1);
@@ -154,8 +154,8 @@ impl Voter {
     async fn await_leader(&self, round_trip: Duration, elections: u32) {
         let timing = self.timing();
         let spread = timing.election_ms_max - timing.election_ms_min;
-        let drawn = timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
-        let limit = backed_off(Duration::from_millis(drawn), elections)
+        let random_timeout_ms = timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
+        let limit = backed_off(Duration::from_millis(random_timeout_ms), elections)
             + round_trip
             + 2 * self.log().activity().write_time();
         let elected = async {

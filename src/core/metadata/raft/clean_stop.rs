@@ -18,9 +18,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A start after a clean stop skips one term for each such time since the stop.
+/// A start after a clean stop skips one term for each interval of this length since the stop.
 const SKIPPED_TERM_MS: u64 = 500;
-/// Terms that are skipped at that rate: six days' worth. As many again follow ever more slowly.
+/// The most terms that are skipped at that rate, which is reached after six days. Beyond it, up to
+/// as many more are skipped, growing with the square root of the time.
 const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 
 const FILE: &str = "stopped";
@@ -32,19 +33,20 @@ pub(super) struct CleanStop {
     term: u64,
     last: Option<LogId>,
     at: TimestampMs,
-    /// The term at that time. Later runs that met no leader may have raised `term`.
-    term_then: u64,
+    /// The term at the time `at`. Later runs that met no leader may have raised `term`.
+    term_at_stop: u64,
 }
 
 impl CleanStop {
-    /// Whether a member that stops cleanly writes a record at all. Until the migration, an old release
-    /// may run again, and would leave the record in place.
+    /// Whether a member that stops cleanly writes a record at all. Until the migration, an old
+    /// release may run again, and would leave the record in place.
     pub(super) fn is_recorded(version: MetadataVersion, is_faulty: bool) -> bool {
         !version.needs_migration() && !is_faulty
     }
 
-    /// The record of a run that began with `previous`. A run that is still cold has met no leader, and
-    /// knows no more than the one before it. A restart would otherwise turn any old copy into a trusted one.
+    /// The record of a run that began with `previous`. A run that is still in its cold start has
+    /// met no leader, and knows no more than the one before it. A restart would otherwise turn any
+    /// old copy into a trusted one.
     pub(super) fn next(
         previous: Option<Self>,
         is_cold: bool,
@@ -55,12 +57,12 @@ impl CleanStop {
         let term = vote.leader_id.term;
         match is_cold && !Mutant::StopRecordRenewed.is_active() {
             true => previous.map(|previous| Self { term, last, ..previous }),
-            false => Some(Self { term, last, at, term_then: term }),
+            false => Some(Self { term, last, at, term_at_stop: term }),
         }
     }
 
     /// Whether this record describes the files with which a member starts.
-    pub(super) fn vouches_for(self, trust: Trust, vote: Vote, last: Option<LogId>) -> bool {
+    pub(super) fn matches_files(self, trust: Trust, vote: Vote, last: Option<LogId>) -> bool {
         trust != Trust::Lost
             && self.term == vote.leader_id.term
             && self.last == last
@@ -76,18 +78,18 @@ impl CleanStop {
         ]
     }
 
-    /// The term to go on from while a member is absent. If this directory is a copy that was put
-    /// back, a forgotten run began from the same record. A later start gets a higher term, so
-    /// that the absent member can tell the two histories apart.
+    /// The term to continue from while a member is absent. If this directory is a restored copy, a
+    /// forgotten run began from the same record. A later start gets a higher term, so that the
+    /// absent member can tell the two histories apart.
     pub(super) fn fresh_term(self, now: TimestampMs) -> u64 {
         let steps = now.0.abs_diff(self.at.0) / SKIPPED_TERM_MS;
         // There are only 2^31 terms, which a wrong clock must not use up.
         let beyond = steps.saturating_sub(SKIPPED_TERMS_MAX).isqrt();
-        self.term_then + steps.min(SKIPPED_TERMS_MAX) + beyond.min(SKIPPED_TERMS_MAX)
+        self.term_at_stop + steps.min(SKIPPED_TERMS_MAX) + beyond.min(SKIPPED_TERMS_MAX)
     }
 }
 
-/// The file of one member.
+/// The file that holds a member's clean-stop record.
 #[derive(Debug, Clone)]
 pub(super) struct StopFile {
     disk: Arc<dyn Disk>,
@@ -117,7 +119,7 @@ impl StopFile {
 mod tests {
     use super::*;
 
-    const STOP: CleanStop = CleanStop { term: 9, last: None, at: TimestampMs(100), term_then: 7 };
+    const STOP: CleanStop = CleanStop { term: 9, last: None, at: TimestampMs(100), term_at_stop: 7 };
 
     #[test]
     fn the_format_is_stable() {

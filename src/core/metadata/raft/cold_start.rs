@@ -25,13 +25,15 @@ pub(super) struct ColdStart {
     is_over: AtomicBool,
     /// When a quorum first supported this voter.
     since: OnceLock<RunningInstant>,
+    /// The members that the last election attempt had to wait for.
     awaited: Mutex<Vec<u64>>,
     required_quorum: OnceLock<ColdStartQuorum>,
     /// The nodes that served when this one stopped.
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
-    stood_from: Mutex<Option<u64>>,
+    /// The term from which this run's last candidacy started.
+    last_candidacy_term: Mutex<Option<u64>>,
 }
 
 /// A vote request for term 0. It is granted once the cold start is over, and the response
@@ -40,7 +42,8 @@ pub(super) fn request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 1), None)
 }
 
-/// Another such request. It is granted during a cold start that follows a clean stop.
+/// A second probe in the form of a vote request for term 0. It is granted during a cold start that
+/// follows a clean stop.
 pub(super) fn stop_request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 2), None)
 }
@@ -50,34 +53,34 @@ impl ColdStart {
         Self { stop, ..Self::default() }
     }
 
-    /// The clean stop before this cold start, while that lasts.
+    /// The record of the previous clean stop, until the cold start is over.
     pub(super) fn stop(&self) -> Option<CleanStop> {
         self.stop.filter(|_| !self.is_over())
     }
 
-    /// The term from which a candidate goes on: see [`TermSkip`].
+    /// The term that a candidate skips to, if any: see [`TermSkip`].
     pub(super) fn fresh_term(
         &self,
-        own: u64,
+        local_id: u64,
         vote: Vote,
         misses_a_term: bool,
         now: TimestampMs,
     ) -> Option<u64> {
-        let mut stood_from = self.stood_from.lock();
+        let mut last_candidacy_term = self.last_candidacy_term.lock();
         let skip = TermSkip {
-            own,
+            local_id,
             vote,
             is_cold: !self.is_over(),
             misses_a_term,
             stop: self.stop,
-            stood_from: *stood_from,
+            last_candidacy_term: *last_candidacy_term,
         };
         let fresh = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()));
-        *stood_from = fresh.or(Some(vote.leader_id.term));
+        *last_candidacy_term = fresh.or(Some(vote.leader_id.term));
         fresh
     }
 
-    /// What a clean stop records now.
+    /// The record to write if the member stops cleanly now.
     pub(super) fn next_stop(&self, log: &LogView, now: TimestampMs) -> Option<CleanStop> {
         CleanStop::next(self.stop, !self.is_over(), log.vote(), log.last(), now)
     }
@@ -126,12 +129,12 @@ impl ColdStart {
         if !is_due() {
             return false;
         }
-        let mut known = self.awaited.lock();
-        if *known != awaited && !awaited.is_empty() {
+        let mut last_awaited = self.awaited.lock();
+        if *last_awaited != awaited && !awaited.is_empty() {
             purlin_base::info!(nodes = ?awaited, "waiting for nodes that may have newer metadata");
         }
-        *known = awaited;
-        known.is_empty()
+        *last_awaited = awaited;
+        last_awaited.is_empty()
     }
 }
 
@@ -146,8 +149,8 @@ async fn poll_members(
     let last = voter.log().last();
     let query = |id: u64| voter.probe(id, request());
     let applied = voter.raft.last_applied();
-    let mut polled = Responses {
-        own: voter.id,
+    let mut member_responses = Responses {
+        local_id: voter.id,
         last,
         applied,
         change: *membership.log_id(),
@@ -159,12 +162,12 @@ async fn poll_members(
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
-    if polled.may_miss_replacement() {
+    if member_responses.may_miss_replacement() {
         let responses = join_all(poll.keys().copied().map(&query)).await;
-        polled.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
+        member_responses.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
     }
-    if !polled.may_miss_replacement() {
-        return polled.awaited(required_quorum, waited);
+    if !member_responses.may_miss_replacement() {
+        return member_responses.awaited(required_quorum, waited);
     }
     let learners = membership.membership().non_write_voter_ids();
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
@@ -175,18 +178,18 @@ async fn poll_members(
     let responses = join_all(learners.iter().copied().map(&query_learner)).await;
     for (id, response) in learners.into_iter().zip(responses) {
         match response {
-            Some(learner) => polled.learners.push(learner),
-            None => polled.silent_learners.push(id),
+            Some(learner) => member_responses.learners.push(learner),
+            None => member_responses.silent_learners.push(id),
         }
     }
     if voter.cold_start.stop().is_some() {
-        polled.stopped_cleanly.insert(voter.id);
+        member_responses.stopped_cleanly.insert(voter.id);
         for id in poll.keys() {
             if voter.probe(*id, stop_request()).await.is_some_and(|response| response.vote_granted)
             {
-                polled.stopped_cleanly.insert(*id);
+                member_responses.stopped_cleanly.insert(*id);
             }
         }
     }
-    polled.awaited(required_quorum, waited)
+    member_responses.awaited(required_quorum, waited)
 }

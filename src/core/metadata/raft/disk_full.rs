@@ -48,7 +48,7 @@ impl DiskFullRetry {
     }
 
     /// Whether a write waits for space. The member responds to nobody meanwhile.
-    pub(super) fn is_waited_for(&self) -> bool {
+    pub(super) fn has_waiting_write(&self) -> bool {
         self.0.waiting.load(Ordering::Acquire) > 0
     }
 

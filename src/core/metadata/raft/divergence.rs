@@ -1,5 +1,5 @@
-//! Tells two histories of the metadata apart after a fork (decision 021). Pure: `history` and `voter`
-//! act on it.
+//! Tells two histories of the metadata apart after a fork (decision 021). Pure: `history` and
+//! `voter` act on it.
 //!
 //! openraft assumes that every leader holds all that a member has applied. It would merge two
 //! histories without a sign.
@@ -20,8 +20,8 @@ impl History {
 
     /// Whether Raft would prefer this log, although it lacks an entry that `other` has applied.
     fn would_undo(&self, other: &Self) -> bool {
-        let contradicts = |own: Option<LogId>| {
-            own.zip(other.applied).is_some_and(|(own, theirs)| rules::diverge(own, theirs))
+        let contradicts = |local: Option<LogId>| {
+            local.zip(other.applied).is_some_and(|(local, remote)| rules::diverge(local, remote))
         };
         let has_missed = |(node, epoch): (&NodeId, &BrokerEpoch)| {
             self.applied.is_some_and(|applied| epoch.0.unsigned_abs() <= applied.index)
@@ -50,8 +50,8 @@ pub(super) struct LocalView {
 }
 
 impl LocalView {
-    /// Whether to compare histories with a voter before counting its report. Logs that end under one
-    /// leader agree, so an ordinary failover needs no call.
+    /// Whether to compare histories with a voter before counting its report. Logs that end under
+    /// one leader agree, so an ordinary failover needs no call.
     pub(super) fn must_verify_voter(&self, report: &Report) -> bool {
         let leader = |last: Option<LogId>| last.map(|id| id.leader_id);
         !self.is_recovering
@@ -59,8 +59,8 @@ impl LocalView {
             && !Mutant::HistoriesNotCompared.is_active()
     }
 
-    /// Whether to compare histories with a leader before following it. It may have been cut off during
-    /// a fork, and then stops when it hears the leader of this member's quorum.
+    /// Whether to compare histories with a leader before following it. It may have been cut off
+    /// during a fork, and then stops when it hears the leader of this member's quorum.
     pub(super) fn must_verify_leader(&self, sender: Vote) -> bool {
         sender.leader_id > self.vote.leader_id
             && self.has_quorum
@@ -78,37 +78,39 @@ impl LocalView {
         Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
     }
 
-    /// For a leader of an earlier term, the index of the own entry to compare with what it has committed.
-    /// Its quorum may have gone on without this member, which must not depose it then.
+    /// For a leader of an earlier term, the index of the own entry to compare with what it has
+    /// committed. Its quorum may have gone on without this member, which must not depose it then.
     pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
         let is_checked =
             sender < self.vote && !self.has_quorum && !Mutant::EarlierLeaderDeposed.is_active();
         Some(self.applied.filter(|_| is_checked)?.index.min(committed.index))
     }
 
-    /// The own entry that contradicts such a leader. `found` is the one at that index, unless it is purged.
+    /// The own entry that contradicts such a leader. `entry_at_index` is the one at that index,
+    /// unless it is purged.
     pub(super) fn contradicted_entry(
         &self,
-        found: Option<LogId>,
+        entry_at_index: Option<LogId>,
         committed: LogId,
     ) -> Option<LogId> {
-        found.or(self.applied).filter(|own| rules::diverge(*own, committed))
+        entry_at_index.or(self.applied).filter(|local| rules::diverge(*local, committed))
     }
 
-    /// Why a snapshot up to `last` is of another history. The entries that would show it are purged.
+    /// Why a snapshot up to `last` is of another history. The entries that would show it are
+    /// purged.
     pub(super) fn check_snapshot(
         &self,
-        own: &Starts,
+        local: &RegistrationHistory,
         last: Option<LogId>,
-        theirs: &Starts,
+        remote: &RegistrationHistory,
     ) -> Result<(), ForeignSnapshot> {
-        if theirs.is_diverged {
+        if remote.is_diverged {
             return Err(ForeignSnapshot::Reported);
         }
         if last <= self.applied {
             return Ok(());
         }
-        if let Some((served, known)) = own.served.zip(theirs.served)
+        if let Some((served, known)) = local.served.zip(remote.served)
             && known < served
             && !Mutant::SnapshotServiceUnchecked.is_active()
         {
@@ -121,9 +123,9 @@ impl LocalView {
         let is_applied = |epoch: BrokerEpoch| {
             self.applied.is_some_and(|applied| epoch.0.unsigned_abs() <= applied.index)
         };
-        let unknown = theirs.registrations.iter().find(|(node, (epoch, incarnation))| {
+        let unknown = remote.registrations.iter().find(|(node, (epoch, incarnation))| {
             is_applied(*epoch)
-                && own.registrations.get(*node).is_none_or(|(_, known)| known != incarnation)
+                && local.registrations.get(*node).is_none_or(|(_, known)| known != incarnation)
         });
         unknown.map_or(Ok(()), |(_, (epoch, _))| Err(ForeignSnapshot::UnknownRegistration(*epoch)))
     }
@@ -131,7 +133,7 @@ impl LocalView {
 
 /// What one applied state says about the starts of nodes, and about the node that gets a snapshot.
 #[derive(Debug, Default)]
-pub(super) struct Starts {
+pub(super) struct RegistrationHistory {
     pub(super) registrations: BTreeMap<NodeId, (BrokerEpoch, IncarnationId)>,
     /// The registration with which that node last served.
     pub(super) served: Option<BrokerEpoch>,
@@ -139,7 +141,7 @@ pub(super) struct Starts {
     pub(super) is_diverged: bool,
 }
 
-impl Starts {
+impl RegistrationHistory {
     pub(super) fn of(state: &State, node: NodeId) -> Self {
         let mut registrations = BTreeMap::new();
         registrations

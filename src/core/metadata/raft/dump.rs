@@ -25,11 +25,11 @@ pub fn describe_file(
     let dir = path.parent()?;
     let name = path.file_name()?.to_str()?;
     let result = match magic {
-        vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(of_vote)),
+        vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(vote_fields)),
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)
-            .map(|id| id.map(|id| vec![("purged_up_to", of_log_id(id))])),
+            .map(|id| id.map(|id| vec![("purged_up_to", format_log_id(id))])),
         vote::COMMITTED_MAGIC => vote::read_as(disk, dir, name, magic)
-            .map(|id| id.map(|id| vec![("committed_up_to", of_log_id(id))])),
+            .map(|id| id.map(|id| vec![("committed_up_to", format_log_id(id))])),
         vote::FLUSHED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|end| end.map(|end: u64| vec![("flushed_below", end.to_string())])),
         clean_stop::MAGIC => {
@@ -37,7 +37,7 @@ pub fn describe_file(
         }
         snapshots::MAGIC => snapshots::read_at(disk, dir, name).map(|loaded| {
             loaded.map(|(meta, payload)| {
-                let last = meta.last_log_id.map_or("none".to_owned(), of_log_id);
+                let last = meta.last_log_id.map_or("none".to_owned(), format_log_id);
                 vec![
                     ("snapshot_id", meta.snapshot_id),
                     ("last_log_id", last),
@@ -57,11 +57,11 @@ pub fn describe_file(
 }
 
 /// Formats a log id. openraft's own text changes between its releases, and scripts read this.
-fn of_log_id(id: LogId) -> String {
+fn format_log_id(id: LogId) -> String {
     format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index)
 }
 
-fn of_vote(vote: crate::messages::types::Vote) -> Vec<(&'static str, String)> {
+fn vote_fields(vote: crate::messages::types::Vote) -> Vec<(&'static str, String)> {
     vec![
         ("term", vote.leader_id.term.to_string()),
         ("node", vote.leader_id.node_id.to_string()),

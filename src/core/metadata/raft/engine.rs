@@ -2,8 +2,8 @@
 //!
 //! openraft has one lease for two purposes. A follower votes for nobody else during it, so fast
 //! failover needs it short. A leader rejects proposals unless a quorum has acknowledged a call that
-//! was *sent* within it, so long round trips and slow syncs need it long. Here openraft gets the long
-//! one, and [`Raft::vote`] applies the short one (decision 020).
+//! was *sent* within it, so long round trips and slow syncs need it long. Here openraft gets the
+//! long one, and [`Raft::vote`] applies the short one (decision 020).
 
 use super::super::{MetadataOptions, RaftTiming};
 use super::log_store::LogStore;
@@ -43,7 +43,7 @@ pub(crate) struct Raft {
     timing: RaftTiming,
     /// Appends take this lock shared. A vote takes it exclusively, so that nothing renews the lease
     /// between the check and the vote.
-    turn: Arc<RwLock<()>>,
+    vote_lock: Arc<RwLock<()>>,
     changes: watch::Receiver<()>,
     /// The last leadership that was given up, whose lease has therefore ended.
     released: watch::Sender<Option<Release>>,
@@ -79,7 +79,8 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         // `inspect` relies on a leader that syncs each entry before it writes the next.
         api_batch_capacity: Some(1),
         max_append_entries: Some(1),
-        // A queue of proposals would otherwise hold back replication and heartbeats for all its syncs.
+        // A queue of proposals would otherwise hold back replication and heartbeats for all its
+        // syncs.
         broadcast_submitted_on_append: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
         max_in_snapshot_log_to_keep: options.snapshots.entries_kept,
@@ -95,11 +96,11 @@ fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
     let (changed, changes) = watch::channel(());
     let mut metrics = engine.server_metrics();
     spawn::spawn("metadata roles", async move {
-        let mut known = None;
+        let mut last_roles = None;
         loop {
             let roles = Roles { last_leader_contact: None, ..metrics.borrow_and_update().clone() };
-            if known.as_ref() != Some(&roles) {
-                known = Some(roles);
+            if last_roles.as_ref() != Some(&roles) {
+                last_roles = Some(roles);
                 changed.send_replace(());
             }
             if metrics.changed().await.is_err() {
@@ -110,9 +111,9 @@ fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
     changes
 }
 
-/// The next voters on the way to `goal`: jointly with the latest ones, and then alone.
-fn step_towards(present: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Vec<BTreeSet<u64>> {
-    let latest = present.last().filter(|_| !present.contains(goal));
+/// The next voter configuration on the way to `goal`: first the joint one, and then `goal` alone.
+fn step_towards(current: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Vec<BTreeSet<u64>> {
+    let latest = current.last().filter(|_| !current.contains(goal));
     latest.into_iter().chain([goal]).cloned().collect()
 }
 
@@ -129,7 +130,7 @@ impl Raft {
         let engine = engine.map_err(|error| error.to_string())?;
         let changes = filter_changes(&engine);
         let released = watch::Sender::new(None);
-        Ok(Self { engine, timing: options.timing, turn: Arc::default(), changes, released })
+        Ok(Self { engine, timing: options.timing, vote_lock: Arc::default(), changes, released })
     }
 
     /// Everything that the engine last reported.
@@ -197,17 +198,18 @@ impl Raft {
     /// Changes the voters, and keeps the previous ones as learners.
     ///
     /// openraft would skip the joint membership if the old and new quorums intersect. A demoted
-    /// voter could then lack the commit of entries that it was needed for: see `rules::OwnMembership`.
+    /// voter could then lack the commit of entries that it was needed for: see
+    /// `rules::OwnMembership`.
     pub(crate) async fn change_voters(&self, goal: &BTreeSet<u64>) -> Result<(), String> {
-        let mut present = Membership::clone(&self.membership());
+        let mut current = Membership::clone(&self.membership());
         loop {
-            let voters = step_towards(present.get_joint_config(), goal);
+            let voters = step_towards(current.get_joint_config(), goal);
             let nodes: BTreeMap<_, _> =
-                present.nodes().map(|(id, peer)| (*id, peer.clone())).collect_tree();
+                current.nodes().map(|(id, peer)| (*id, peer.clone())).collect_tree();
             let next = Members::new(voters, nodes).map_err(|error| error.to_string())?;
-            let written = self.replace_members(&present, next.clone()).await;
-            present = Membership::new(Some(written.map_err(|error| error.to_string())?), next);
-            if present.get_joint_config().len() == 1 {
+            let written = self.replace_members(&current, next.clone()).await;
+            current = Membership::new(Some(written.map_err(|error| error.to_string())?), next);
+            if current.get_joint_config().len() == 1 {
                 return Ok(());
             }
         }
@@ -237,24 +239,24 @@ impl Raft {
         &self,
         request: VoteRequest,
     ) -> Result<VoteResponse, RaftError<TypeConfig>> {
-        self.cast(request, Some(self.timing.lease())).await
+        self.process_vote(request, Some(self.timing.lease())).await
     }
 
-    /// Durably raises the vote of this member. Neither its lease nor its log may refuse that: a late
-    /// append would otherwise make a candidate stand without having skipped its terms.
+    /// Durably raises the vote of this member. Neither its lease nor its log may refuse that: a
+    /// late append would otherwise make a candidate stand without having skipped its terms.
     pub(super) async fn adopt(&self, vote: Vote) {
-        // No candidate gets the response, so this claim elects nobody.
+        // No candidate gets the response, so claiming the longest log elects nobody.
         let longest = log_id(u64::MAX, u64::MAX, u64::MAX);
         // An error means that openraft has stopped.
-        let _ = self.cast(VoteRequest::new(vote, Some(longest)), None).await;
+        let _ = self.process_vote(VoteRequest::new(vote, Some(longest)), None).await;
     }
 
-    async fn cast(
+    async fn process_vote(
         &self,
         request: VoteRequest,
         lease: Option<Duration>,
     ) -> Result<VoteResponse, RaftError<TypeConfig>> {
-        let _turn = self.turn.write().await;
+        let _guard = self.vote_lock.write().await;
         let released = self.released();
         let expired = self.engine.with_raft_state(move |state| {
             let vote = *state.vote_ref();
@@ -280,7 +282,7 @@ impl Raft {
     ) -> Result<AppendResponse, RaftError<TypeConfig>> {
         let AppendRequest { vote, prev_log_id, entries, leader_commit } = request;
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
-        let _turn = self.turn.read().await;
+        let _guard = self.vote_lock.read().await;
         Ok(match self.engine.append_entries(request).await? {
             Ok(_) => AppendResponse::Success,
             Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
@@ -294,7 +296,7 @@ impl Raft {
         sender: Vote,
         snapshot: Snapshot,
     ) -> Result<Vote, Fatal<TypeConfig>> {
-        let _turn = self.turn.read().await;
+        let _guard = self.vote_lock.read().await;
         Ok(self.engine.install_full_snapshot(sender, snapshot).await?.vote)
     }
 }

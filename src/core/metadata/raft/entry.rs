@@ -57,19 +57,19 @@ pub(super) fn decode_all(batches: &Bytes) -> Result<Vec<Entry>, String> {
 
 fn decode_one(header: &BatchHeader, batch: &Bytes) -> Result<Entry, String> {
     let at = header.base_offset;
-    let wrong = |what: String| format!("the entry at offset {at}: {what}");
+    let entry_error = |what: String| format!("the entry at offset {at}: {what}");
     let mut records =
-        decode_records(batch, RECORD_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
-    let record = records.next().ok_or_else(|| wrong("its batch is empty".to_owned()))?;
-    let record = record.map_err(|error| wrong(error.to_string()))?;
-    let value = record.value.ok_or_else(|| wrong("its record has no value".to_owned()))?;
-    let entry: Entry = codec::decode(VERSION, &value).map_err(|error| wrong(error.to_string()))?;
+        decode_records(batch, RECORD_BYTES_MAX).map_err(|error| entry_error(error.to_string()))?;
+    let record = records.next().ok_or_else(|| entry_error("its batch is empty".to_owned()))?;
+    let record = record.map_err(|error| entry_error(error.to_string()))?;
+    let value = record.value.ok_or_else(|| entry_error("its record has no value".to_owned()))?;
+    let entry: Entry = codec::decode(VERSION, &value).map_err(|error| entry_error(error.to_string()))?;
     let epoch = i64::from(header.leader_epoch.0);
-    let fits = offset(entry.log_id.index) == at
+    let matches_batch = offset(entry.log_id.index) == at
         && i64::try_from(entry.log_id.leader_id.term) == Ok(epoch)
         && records.next().is_none();
-    if !fits {
-        return Err(wrong(format!("it says that it is {}", entry.log_id)));
+    if !matches_batch {
+        return Err(entry_error(format!("it says that it is {}", entry.log_id)));
     }
     Ok(entry)
 }

@@ -1,7 +1,8 @@
 //! Keeps a voter with a lost history from winning an election after a fork (decision 021).
 //!
-//! Raft elects the log with the greatest last entry, and assumes that it holds all that was committed.
-//! A lost history can have the greater entry. Its holder would lead, and the majority would stop.
+//! Raft elects the log with the greatest last entry, and assumes that it holds all that was
+//! committed. A lost history can have the greater entry. Its holder would lead, and the majority
+//! would stop.
 
 use super::super::messages::control::{ControlCall, ControlResponse};
 use super::super::wire;
@@ -41,7 +42,7 @@ impl Conflicts {
 
     /// Counts voters with another history as abstaining. A voter that cannot be compared counts as
     /// silent.
-    pub(super) async fn sift(&self, voter: &Voter, poll: &mut PollResponses) {
+    pub(super) async fn mark_conflicting(&self, voter: &Voter, poll: &mut PollResponses) {
         let local_view = voter.local_view();
         let mut calls = Vec::new();
         for (&id, report) in &*poll {
@@ -59,11 +60,11 @@ impl Conflicts {
                 nodes.push(node_id(id));
             }
         }
-        let mut known = self.0.lock();
-        if *known != nodes && !nodes.is_empty() {
+        let mut last_conflicting = self.0.lock();
+        if *last_conflicting != nodes && !nodes.is_empty() {
             purlin_base::warn!(?nodes, "these voters hold another history than this node");
         }
-        *known = nodes;
+        *last_conflicting = nodes;
     }
 }
 

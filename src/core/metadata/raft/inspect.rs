@@ -4,7 +4,7 @@
 
 use super::checked_file::{self, FileError};
 use super::segments::{self, Found, Scan};
-use super::store::{Applied, Owner};
+use super::store::{AppliedState, Owner};
 use super::{Error, rules, snapshots, vote};
 use crate::messages::types::{LogId, Membership, Vote, raft_id};
 use openraft::EntryPayload;
@@ -27,7 +27,7 @@ pub(super) struct Inspection {
     pub(super) flushed: u64,
     pub(super) log: Scan,
     /// The state in the newest intact snapshot.
-    pub(super) snapshot: Applied,
+    pub(super) snapshot: AppliedState,
     pub(super) corrupt_snapshots: Vec<String>,
     /// The newest membership in any file.
     pub(super) membership: Membership,
@@ -71,7 +71,7 @@ impl Inspection {
         let names = checked_file::list(disk, dir).map_err(Error::io(dir))?;
         for name in names.into_iter().filter(|name| name.ends_with(snapshots::SUFFIX)) {
             match snapshots::read_named(disk, dir, &name) {
-                Ok(found) => newest = found.or(newest),
+                Ok(item) => newest = item.or(newest),
                 Err(FileError::Corrupt(_)) => self.corrupt_snapshots.push(name),
                 Err(error) => return Err(Error::file(&name, error)),
             }
@@ -82,27 +82,27 @@ impl Inspection {
             })?;
             let last = meta.last_log_id;
             let membership = meta.last_membership;
-            self.note(last, Some(&membership));
-            self.snapshot = Applied { last, membership, state };
+            self.note_evidence(last, Some(&membership));
+            self.snapshot = AppliedState { last, membership, state };
         }
         Ok(())
     }
 
-    fn read_log(&mut self, disk: &dyn Disk, dir: &Path, own: u64) -> Result<(), Error> {
+    fn read_log(&mut self, disk: &dyn Disk, dir: &Path, local_id: u64) -> Result<(), Error> {
         let first = self.purged.map_or(0, |purged| purged.index + 1);
-        let scan = segments::scan(disk, dir, first, |found| {
-            let Found::Entry(entry) = found else { return };
+        let scan = segments::scan(disk, dir, first, |item| {
+            let Found::Entry(entry) = item else { return };
             let id = entry.log_id;
             // A leader syncs each entry before it writes the next, so this is evidence even if a
             // power loss or an older release left the flush mark behind.
-            if id.leader_id.node_id == own {
+            if id.leader_id.node_id == local_id {
                 self.flushed = self.flushed.max(id.index);
             }
             let membership = match entry.payload {
                 EntryPayload::Membership(members) => Some(Membership::new(Some(id), members)),
                 _ => None,
             };
-            self.note(Some(id), membership.as_ref());
+            self.note_evidence(Some(id), membership.as_ref());
         });
         self.log = scan.map_err(Error::io(dir))?;
         if self.log.lacks_start || self.log.end < self.flushed {
@@ -114,31 +114,32 @@ impl Inspection {
         Ok(())
     }
 
-    fn note(&mut self, entry: Option<LogId>, membership: Option<&Membership>) {
+    fn note_evidence(&mut self, entry: Option<LogId>, membership: Option<&Membership>) {
         let leader = entry.map(|id| id.leader_id).filter(|leader| leader.term > 0);
         let proven = leader.map(|leader_id| Vote { leader_id, committed: false });
         if proven > self.vote {
             self.vote = proven;
         }
-        if let Some(newer) = membership.filter(|one| one.log_id() > self.membership.log_id()) {
+        if let Some(newer) = membership.filter(|candidate| candidate.log_id() > self.membership.log_id()) {
             self.membership = newer.clone();
         }
     }
 
     /// Adds the evidence of the state store, which holds only committed entries.
-    pub(super) fn compare(&mut self, stored: Option<&Applied>, own: u64) {
+    pub(super) fn compare(&mut self, stored: Option<&AppliedState>, local_id: u64) {
         let applied = stored.and_then(|stored| stored.last);
-        self.note(applied, stored.map(|stored| &stored.membership));
+        self.note_evidence(applied, stored.map(|stored| &stored.membership));
         if let Some(purged) = self.purged
             && applied.max(self.snapshot.last) < self.purged
         {
             self.faults.push(format!("no intact snapshot reaches the log's start, {purged}"));
         }
-        // A sole voter prefers a log that looks complete: the store might be of another history.
+        // A sole voter prefers a log that looks complete: the store might belong to another
+        // history.
         if let Some(applied) = applied
             && applied.index >= self.log.end
             && Some(applied) > self.snapshot.last
-            && (!self.log_looks_complete() || self.has_peers(own))
+            && (!self.log_looks_complete() || self.has_peers(local_id))
         {
             let end = self.log.end;
             self.faults.push(format!("entry {applied} was applied, but the log ends at {end}"));
@@ -151,9 +152,9 @@ impl Inspection {
     }
 
     /// Whether the other voters can form a quorum, and so hold everything that was committed.
-    pub(super) fn has_peers(&self, own: u64) -> bool {
+    pub(super) fn has_peers(&self, local_id: u64) -> bool {
         let voters = self.membership.membership().get_joint_config();
-        self.recovering || rules::has_peers(own, voters, *self.membership.log_id(), self.vote)
+        self.recovering || rules::has_peers(local_id, voters, *self.membership.log_id(), self.vote)
     }
 
     /// Whether the directory shows no sign of use.

@@ -5,7 +5,7 @@
 //! flushed is missing, the store refuses to open.
 
 use super::super::publisher::Publisher;
-use super::activity::Activity;
+use super::activity::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::progress::Progress;
 use super::rules::Voters;
@@ -53,17 +53,17 @@ struct Inner {
     log: Arc<SharedLog>,
     snapshots: Arc<Snapshots>,
     disk_retry: DiskFullRetry,
-    ends: Mutex<Ends>,
-    activity: Activity,
+    pointers: Mutex<LogPointers>,
+    activity: WriteTimer,
     progress: Mutex<Progress>,
     /// Whether the vote file has the format of `vote_slots`.
-    slotted: AtomicBool,
-    attached: OnceLock<Attached>,
+    has_slot_format: AtomicBool,
+    member_context: OnceLock<MemberContext>,
 }
 
 /// Set once the store belongs to a running member, with a state machine beside it.
 #[derive(Debug)]
-struct Attached {
+struct MemberContext {
     publisher: Arc<Publisher>,
     overdue: Duration,
 }
@@ -75,12 +75,12 @@ pub(crate) struct LogView(Arc<Inner>);
 impl LogView {
     /// Whether a write waits for disk space. The member responds to nobody meanwhile.
     pub(crate) fn waits_for_disk_space(&self) -> bool {
-        self.0.disk_retry.is_waited_for()
+        self.0.disk_retry.has_waiting_write()
     }
 
     /// The age of a write that should have finished.
     pub(crate) fn overdue(&self) -> Option<Duration> {
-        self.0.activity.overdue(self.0.attached.get()?.overdue)
+        self.0.activity.overdue(self.0.member_context.get()?.overdue)
     }
 
     /// Whether the disk is full or hung.
@@ -90,7 +90,7 @@ impl LogView {
 
     /// The applied metadata, once the engine runs.
     pub(super) fn image(&self) -> Option<Arc<super::super::Image>> {
-        Some(self.0.attached.get()?.publisher.image())
+        Some(self.0.member_context.get()?.publisher.image())
     }
 
     /// The id of an entry, unless it is purged or unreadable. Waits for the disk.
@@ -98,7 +98,7 @@ impl LogView {
         Some(self.0.read(index, index + 1, 1).ok()?.pop()?.log_id)
     }
 
-    pub(super) fn activity(&self) -> &Activity {
+    pub(super) fn activity(&self) -> &WriteTimer {
         &self.0.activity
     }
 
@@ -108,7 +108,7 @@ impl LogView {
 
     /// The last vote that was saved.
     pub(super) fn vote(&self) -> Vote {
-        self.0.ends.lock().vote.unwrap_or(NO_VOTE)
+        self.0.pointers.lock().vote.unwrap_or(NO_VOTE)
     }
 
     /// The voters in the newest snapshot.
@@ -119,8 +119,8 @@ impl LogView {
 
     /// The index at which replication failed to read, until that is purged.
     pub(super) fn unreadable(&self) -> Option<u64> {
-        let ends = self.0.ends.lock();
-        ends.unreadable.filter(|index| ends.purged.is_none_or(|purged| purged.index < *index))
+        let pointers = self.0.pointers.lock();
+        pointers.unreadable.filter(|index| pointers.purged.is_none_or(|purged| purged.index < *index))
     }
 
     /// Durably notes that this member has caught up.
@@ -130,31 +130,32 @@ impl LogView {
 
     /// The last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.0.ends.lock().last
+        self.0.pointers.lock().last
     }
 
-    /// The last entry that is known to be committed, while this member has the vote `leader`. What it
-    /// learns under a later vote may be missing from that leader's log.
+    /// The last entry that is known to be committed, if this member still has the vote `leader`.
+    /// What it learns under a later vote may be missing from that leader's log.
     pub(super) fn committed_under(&self, leader: Vote) -> Option<LogId> {
-        let ends = self.0.ends.lock();
-        ends.committed.max(ends.purged).filter(|_| ends.vote == Some(leader))
+        let pointers = self.0.pointers.lock();
+        pointers.committed.max(pointers.purged).filter(|_| pointers.vote == Some(leader))
     }
 }
 
-/// Where the log begins and ends, as Raft sees it.
+/// The vote and the positions of the log, as Raft sees them.
 #[derive(Debug, Clone, Copy, Default)]
-struct Ends {
+struct LogPointers {
     vote: Option<Vote>,
     /// The last entry that openraft considers purged. Some entries up to it may still be on disk.
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
+    /// The index at which a read for replication last failed.
     unreadable: Option<u64>,
 }
 
-/// What opening the log found, besides the log.
+/// Where the log began and ended when it was opened.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Opened {
+pub(super) struct LogBounds {
     /// The entry before the first one in the log.
     pub(super) purged: Option<LogId>,
     /// The last entry.
@@ -166,12 +167,12 @@ pub(super) fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     disk.create_dir_all(dir).map_err(Error::io(dir))?;
     // An earlier start may have been killed between making a directory and syncing its name, so
     // existing directories are synced too.
-    for above in dir.ancestors().skip(1) {
-        let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
-        match disk.sync_dir(above) {
+    for ancestor in dir.ancestors().skip(1) {
+        let ancestor = if ancestor.as_os_str().is_empty() { Path::new(".") } else { ancestor };
+        match disk.sync_dir(ancestor) {
             // Directories that others own were there before this program.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            result => result.map_err(Error::io(above))?,
+            result => result.map_err(Error::io(ancestor))?,
         }
     }
     Ok(())
@@ -198,7 +199,7 @@ impl LogStore {
         clock: Arc<dyn Clock>,
         snapshots: Arc<Snapshots>,
         disk_retry: DiskFullRetry,
-    ) -> Result<(Self, Opened, std::thread::JoinHandle<()>), Error> {
+    ) -> Result<(Self, LogBounds, std::thread::JoinHandle<()>), Error> {
         checked_file::remove_leftovers(&*disk, &dir).map_err(Error::io(&dir))?;
         let vote = vote::read_vote(&*disk, &dir).map_err(|error| Error::file("vote", error))?;
         let purged =
@@ -206,8 +207,8 @@ impl LogStore {
         let flushed = vote::flushed_hint(&*disk, &dir)?;
         let first = purged.map_or(0, |log_id| log_id.index + 1);
         let mut progress = Progress::default();
-        let scan = segments::scan(&*disk, &dir, first, |found| {
-            if let Found::Entry(entry) = found {
+        let scan = segments::scan(&*disk, &dir, first, |item| {
+            if let Found::Entry(entry) = item {
                 progress.note_entry(&entry);
             }
         });
@@ -252,32 +253,32 @@ impl LogStore {
             log: SharedLog::new(log),
             snapshots,
             disk_retry,
-            ends: Mutex::new(Ends { vote, purged, last, committed: None, unreadable: None }),
-            activity: Activity::default(),
+            pointers: Mutex::new(LogPointers { vote, purged, last, committed: None, unreadable: None }),
+            activity: WriteTimer::default(),
             progress: Mutex::new(progress),
-            slotted: AtomicBool::new(slots.is_some()),
-            attached: OnceLock::new(),
+            has_slot_format: AtomicBool::new(slots.is_some()),
+            member_context: OnceLock::new(),
         });
         // Entries that were found may be acknowledged from now on, so the flush mark must cover
         // them.
         inner.advance_flushed();
         let (writer, thread) = Writer::start().map_err(Error::io(&path))?;
-        Ok((Self { inner, writer }, Opened { purged, last }, thread))
+        Ok((Self { inner, writer }, LogBounds { purged, last }, thread))
     }
 
     /// Makes the store part of a running member, whose writes are overdue after this long.
     pub(super) fn attach(&self, publisher: Arc<Publisher>, overdue: Duration) {
-        self.inner.attached.get_or_init(|| Attached { publisher, overdue });
+        self.inner.member_context.get_or_init(|| MemberContext { publisher, overdue });
     }
 
     pub(super) fn note_committed(&self, committed: Option<LogId>) {
-        let mut ends = self.inner.ends.lock();
-        ends.committed = ends.committed.max(committed);
+        let mut pointers = self.inner.pointers.lock();
+        pointers.committed = pointers.committed.max(committed);
     }
 
     /// Clears the committed flag of the stored vote: see [`super::rules::vote_at_start`].
     pub(super) fn forget_leader(&self) {
-        if let Some(vote) = &mut self.inner.ends.lock().vote {
+        if let Some(vote) = &mut self.inner.pointers.lock().vote {
             *vote = super::rules::vote_at_start(*vote);
         }
     }
@@ -309,7 +310,7 @@ impl LogStore {
             .run(move || {
                 inner.log.flush()?;
                 inner.log.lock().checkpointer().checkpoint().map_err(io::Error::other)?;
-                let vote = inner.ends.lock().vote;
+                let vote = inner.pointers.lock().vote;
                 vote.iter().try_for_each(|vote| inner.save_vote(vote))?;
                 inner.save_flushed(inner.log.lock().flushed_offset())
             })
@@ -342,28 +343,28 @@ impl Inner {
 
     /// Whether the vote file is due to be converted to `vote_slots`.
     fn vote_needs_upgrade(&self) -> bool {
-        !self.slotted.load(Ordering::Relaxed) && self.is_migrated()
+        !self.has_slot_format.load(Ordering::Relaxed) && self.is_migrated()
     }
 
     /// Whether the metadata is migrated. Until then, the directory gets no file that the old
     /// release may not know.
     fn is_migrated(&self) -> bool {
-        let image = self.attached.get().map(|attached| attached.publisher.image());
+        let image = self.member_context.get().map(|member_context| member_context.publisher.image());
         image.is_some_and(|image| !image.state().metadata_version().needs_migration())
     }
 
     fn save_vote(&self, vote: &Vote) -> io::Result<()> {
-        if self.slotted.load(Ordering::Relaxed) || self.vote_needs_upgrade() {
+        if self.has_slot_format.load(Ordering::Relaxed) || self.vote_needs_upgrade() {
             vote_slots::save(&*self.disk, &self.dir, vote)?;
-            self.slotted.store(true, Ordering::Relaxed);
+            self.has_slot_format.store(true, Ordering::Relaxed);
         } else {
             vote::save_vote(&*self.disk, &self.dir, vote)?;
         }
         // The writer thread updates the vote, so that a checkpoint queued behind this write cannot
         // save an older one.
-        let mut ends = self.ends.lock();
-        if Some(*vote) > ends.vote {
-            ends.vote = Some(*vote);
+        let mut pointers = self.pointers.lock();
+        if Some(*vote) > pointers.vote {
+            pointers.vote = Some(*vote);
         }
         Ok(())
     }
@@ -384,11 +385,12 @@ impl Inner {
         entry::decode_all(&bytes).map_err(io::Error::other)
     }
 
-    /// Appends the entries that are left, and takes from `entries` those that are in the log.
+    /// Appends the entries that are left, and consumes each from `entries` once it is in the log,
+    /// so that a retry can resume.
     fn append<I: Iterator<Item = Entry>>(&self, entries: &mut Peekable<I>) -> io::Result<()> {
         while let Some(entry) = entries.peek() {
             // What the purge mark covers is in a snapshot already.
-            if Some(entry.log_id) > self.ends.lock().purged {
+            if Some(entry.log_id) > self.pointers.lock().purged {
                 self.append_one(entry)?;
             }
             entries.next();
@@ -412,12 +414,12 @@ impl Inner {
         })?;
         drop(log);
         self.progress.lock().note_entry(entry);
-        self.ends.lock().last = Some(entry.log_id);
+        self.pointers.lock().last = Some(entry.log_id);
         Ok(())
     }
 
-    fn truncate(&self, first_gone: u64) -> io::Result<()> {
-        let target = entry::offset(first_gone);
+    fn truncate(&self, first_removed: u64) -> io::Result<()> {
+        let target = entry::offset(first_removed);
         if target >= self.log.lock().log_end_offset() {
             return Ok(());
         }
@@ -425,21 +427,21 @@ impl Inner {
         // Lower the flush mark first, or the next start would take the truncation for lost entries.
         self.save_flushed(target.min(self.log.lock().flushed_offset()))?;
         self.log.lock().truncate_to(target).map_err(io::Error::other)?;
-        let last = match first_gone.checked_sub(1) {
-            Some(before) => self.read(before, first_gone, 1)?.pop().map(|e| e.log_id),
+        let last = match first_removed.checked_sub(1) {
+            Some(before) => self.read(before, first_removed, 1)?.pop().map(|e| e.log_id),
             None => None,
         };
-        let mut ends = self.ends.lock();
-        ends.last = last.or(ends.purged);
+        let mut pointers = self.pointers.lock();
+        pointers.last = last.or(pointers.purged);
         Ok(())
     }
 
     fn purge(&self, upto: LogId) -> io::Result<()> {
         let end = self.log.lock().log_end_offset();
         {
-            let mut ends = self.ends.lock();
-            ends.purged = ends.purged.max(Some(upto));
-            ends.last = ends.last.max(Some(upto));
+            let mut pointers = self.pointers.lock();
+            pointers.purged = pointers.purged.max(Some(upto));
+            pointers.last = pointers.last.max(Some(upto));
         }
         if entry::offset(upto.index) >= end {
             // The leader's snapshot reaches beyond this log, so no entry is needed any more.
@@ -476,7 +478,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX >> 1,
         };
-        let purged = self.inner.ends.lock().purged.map_or(0, |log_id| log_id.index + 1);
+        let purged = self.inner.pointers.lock().purged.map_or(0, |log_id| log_id.index + 1);
         let mut next = from.max(purged);
         let mut entries = Vec::new();
         while next < upto {
@@ -489,14 +491,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.inner.ends.lock().vote)
+        Ok(self.inner.pointers.lock().vote)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.inner.read(start, end, METADATA_READ_BYTES_MAX);
         // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
         Ok(entries.unwrap_or_else(|error| {
-            if self.inner.ends.lock().unreadable.replace(start) != Some(start) {
+            if self.inner.pointers.lock().unreadable.replace(start) != Some(start) {
                 purlin_base::error!(%error, start, "cannot read the metadata log; taking a snapshot");
             }
             Vec::new()
@@ -508,8 +510,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState> {
-        let ends = *self.inner.ends.lock();
-        Ok(LogState { last_purged_log_id: ends.purged, last_log_id: ends.last })
+        let pointers = *self.inner.pointers.lock();
+        Ok(LogState { last_purged_log_id: pointers.purged, last_log_id: pointers.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -520,11 +522,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let vote = *vote;
         // A vote that only becomes committed names the same candidate, so it needs no sync.
         let is_new =
-            self.inner.ends.lock().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
+            self.inner.pointers.lock().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new {
             self.write("the vote", move |inner| inner.save_vote(&vote)).await?;
         }
-        self.inner.ends.lock().vote = Some(vote);
+        self.inner.pointers.lock().vote = Some(vote);
         Ok(())
     }
 
@@ -549,13 +551,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     /// Returns only after the sync, although openraft allows more. It would otherwise replicate and
-    /// apply entries that a power loss can take from this log, which the next start reads as a rollback.
+    /// apply entries that a power loss can take from this log, which the next start reads as a
+    /// rollback.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let vote = self.inner.ends.lock().vote;
+        let vote = self.inner.pointers.lock().vote;
         if let Some(vote) = vote.filter(|_| self.inner.vote_needs_upgrade()) {
             // Convert the vote file now, so that no election has to wait for it.
             self.write("the vote", move |inner| inner.save_vote(&vote)).await?;

@@ -5,10 +5,10 @@
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
-use super::activity::Activity;
+use super::activity::WriteTimer;
 use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
-use super::store::{Applied, Step, StoreWriter};
+use super::store::{AppliedState, Step, StoreWriter};
 use crate::messages::types::{
     EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };
@@ -28,24 +28,24 @@ pub(crate) struct Machine(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     cluster_id: ClusterId,
-    applied: Mutex<Applied>,
+    applied: Mutex<AppliedState>,
     publisher: Arc<Publisher>,
     snapshots: Arc<Snapshots>,
     store: StoreWriter,
     disk_retry: DiskFullRetry,
-    activity: Activity,
+    activity: WriteTimer,
 }
 
 impl Machine {
     /// Creates a state machine from an applied state, and publishes that.
     pub(super) fn new(
         cluster_id: ClusterId,
-        applied: Applied,
+        applied: AppliedState,
         publisher: Arc<Publisher>,
         snapshots: Arc<Snapshots>,
         store: StoreWriter,
         disk_retry: DiskFullRetry,
-        activity: Activity,
+        activity: WriteTimer,
     ) -> Self {
         let delta = Delta::everything(&applied.state);
         publisher.publish(applied.state.clone(), applied_count(applied.last), delta);
@@ -61,7 +61,7 @@ impl Machine {
         }))
     }
 
-    pub(super) fn applied(&self) -> Applied {
+    pub(super) fn applied(&self) -> AppliedState {
         self.0.applied.lock().clone()
     }
 
@@ -72,7 +72,7 @@ impl Machine {
 
     /// Stores and publishes a new state. Only `apply` and `install_snapshot` call it, one at a
     /// time.
-    fn put(&self, after: Applied, delta: Delta) {
+    fn publish_applied(&self, after: AppliedState, delta: Delta) {
         let count = applied_count(after.last);
         let state = after.state.clone();
         *self.0.applied.lock() = after;
@@ -85,7 +85,7 @@ fn applied_count(last: Option<LogId>) -> u64 {
 }
 
 /// Applies one entry. It changes nothing but its arguments.
-pub(super) fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta) -> Response {
+pub(super) fn apply_entry(applied: &mut AppliedState, entry: Entry, delta: &mut Delta) -> Response {
     applied.last = Some(entry.log_id);
     match entry.payload {
         EntryPayload::Blank => Response::Nothing,
@@ -115,7 +115,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // Work on a copy: should a command ever panic, nothing half done stays behind.
         let mut after = self.applied();
         let before = after.state.clone();
-        let mut total = Delta::default();
+        let mut merged_delta = Delta::default();
         let mut responses = Vec::new();
         let entries: Vec<_> = entries.try_collect().await?;
         // One entry can change every partition, and Raft's other tasks must not wait for that.
@@ -124,11 +124,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 let mut delta = Delta::default();
                 let response = apply_entry(&mut after, entry, &mut delta);
                 responses.extend(responder.map(|responder| (responder, response)));
-                total.merge(delta);
+                merged_delta.merge(delta);
             }
         });
-        self.put(after.clone(), total.clone());
-        self.0.store.write(Step { before, delta: total, after }).await;
+        self.publish_applied(after.clone(), merged_delta.clone());
+        self.0.store.write(Step { before, delta: merged_delta, after }).await;
         // Responses go out last, because a proposer reads the image as soon as it has its response.
         for (responder, response) in responses {
             responder.send(response);
@@ -166,8 +166,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         state.continue_accounts(&earlier);
         let delta = Delta::between(&earlier, &state);
         let membership = meta.last_membership.clone();
-        let after = Applied { last: meta.last_log_id, membership, state };
-        self.put(after.clone(), delta);
+        let after = AppliedState { last: meta.last_log_id, membership, state };
+        self.publish_applied(after.clone(), delta);
         self.0.store.reset(after).await;
         Ok(())
     }
@@ -201,7 +201,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     }
 }
 
-impl Applied {
+impl AppliedState {
     /// The metadata of a snapshot of this state.
     pub(super) fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta::new(self.last, self.membership.clone())

@@ -67,7 +67,7 @@ use clean_stop::{CleanStop, StopFile};
 use disk_full::DiskFullRetry;
 use error::Error;
 use inspect::Inspection;
-use log_store::{LogStore, Opened, make_dir};
+use log_store::{LogStore, LogBounds, make_dir};
 use machine::Machine;
 use network::Network;
 use openraft::{EntryPayload, LogIdOptionExt as _};
@@ -75,11 +75,11 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::types::version::MetadataVersion;
 use rules::Trust;
 use salvage::Salvage;
-use snapshots::{Loaded, SNAPSHOT_DIR, Snapshots};
+use snapshots::{LoadedSnapshot, SNAPSHOT_DIR, Snapshots};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use store::{Applied, OpenStore, Owner, StoreWriter};
+use store::{AppliedState, OpenStore, Owner, StoreWriter};
 
 /// The opened parts of one member, ready to be given to the engine.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     options.disk.sync_dir(&snapshot_dir).map_err(Error::io(&snapshot_dir))?;
     let snapshots = Arc::new(snapshots);
     let disk_retry = DiskFullRetry::new();
-    let (log, ends, log_thread) = LogStore::open(
+    let (log, bounds, log_thread) = LogStore::open(
         Arc::clone(&options.disk),
         dir.clone(),
         Arc::clone(&options.clock),
@@ -135,12 +135,12 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     let threads = Threads::default();
     threads.add(log_thread);
     log.forget_leader();
-    let start = choose(&log, ends, newest, store.as_ref(), owner)?;
+    let start = choose_initial_state(&log, bounds, newest, store.as_ref(), owner)?;
     let stop = StopFile::of(options).take().map_err(Error::io(dir))?;
-    let stop = stop.filter(|stop| stop.vouches_for(trust, log.view().vote(), log.view().last()));
+    let stop = stop.filter(|stop| stop.matches_files(trust, log.view().vote(), log.view().last()));
     log.view().progress().note_state(&start.state);
     log.note_committed(start.last);
-    publisher.set_access_logged(access_logged(&log, &start, ends));
+    publisher.set_last_access_change_count(last_access_change_count(&log, &start, bounds));
     let (writer, thread) = match store {
         Some(store) => {
             let reset = (store.applied.as_ref() != Some(&start)).then(|| start.clone());
@@ -162,26 +162,27 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
 }
 
 /// The entry count up to the last unapplied change of ACLs or users; 0 if there is none. An
-/// unreadable entry counts as one.
-fn access_logged(log: &LogStore, start: &Applied, ends: Opened) -> u64 {
-    let is_other = |index: u64| {
+/// unreadable entry counts as such a change.
+fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBounds) -> u64 {
+    let leaves_access_unchanged = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
         payload.is_some_and(|payload| {
             !matches!(payload, EntryPayload::Normal(proposal) if proposal.changes_access())
         })
     };
-    let mut unapplied = start.last.next_index()..ends.last.next_index();
-    unapplied.rfind(|index| !is_other(*index)).map_or(0, |index| index + 1)
+    let mut unapplied = start.last.next_index()..bounds.last.next_index();
+    unapplied.rfind(|index| !leaves_access_unchanged(*index)).map_or(0, |index| index + 1)
 }
 
-/// Inspects the files, then refuses without a change, or leaves a directory that opens.
+/// Inspects the files. It either fails without changing them, or leaves a directory that can be
+/// opened.
 fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
     let MetadataOptions { disk, dir, state_dir, .. } = options;
-    let own = raft_id(owner.node_id);
+    let local_id = raft_id(owner.node_id);
     let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));
-    let mut found = Inspection::of(&**disk, dir, owner)?;
-    let lacks_snapshot = found.snapshot.last < found.purged;
-    let may_refuse = !found.faults.is_empty() || !found.log_looks_complete() || lacks_snapshot;
+    let mut inspection = Inspection::of(&**disk, dir, owner)?;
+    let lacks_snapshot = inspection.snapshot.last < inspection.purged;
+    let may_refuse = !inspection.faults.is_empty() || !inspection.log_looks_complete() || lacks_snapshot;
     let (store, stored) = if may_refuse {
         // The copy fails on a full disk; the store is only additional evidence.
         let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
@@ -191,17 +192,17 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
         let stored = store.as_ref().and_then(|store| store.applied.clone());
         (store, stored)
     };
-    found.compare(stored.as_ref(), own);
-    if options.start_as == StartAs::Member && found.is_blank() {
+    inspection.compare(stored.as_ref(), local_id);
+    if options.start_as == StartAs::Member && inspection.is_blank() {
         return Err(Error::Corrupt(format!(
             "{} holds nothing, although this node was a member of the cluster",
             dir.display()
         )));
     }
-    let salvage = || Salvage::collect(&**disk, dir, &found, stored.as_ref());
-    let faults = found.faults.join("; ");
+    let salvage = || Salvage::collect(&**disk, dir, &inspection, stored.as_ref());
+    let faults = inspection.faults.join("; ");
     if !faults.is_empty() {
-        if !found.has_peers(own) {
+        if !inspection.has_peers(local_id) {
             let data_dir = dir.ancestors().nth(2).unwrap_or(dir).to_owned();
             return Err(Error::NeedsRepair { faults, data_dir });
         }
@@ -211,70 +212,70 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
             .and_then(|()| salvage()?.install(disk, dir, owner))
             .map_err(Error::io(dir))?;
     } else if lacks_snapshot {
-        salvage().and_then(|rest| rest.save_base(disk, dir, owner)).map_err(Error::io(dir))?;
+        salvage().and_then(|salvaged| salvaged.save_base(disk, dir, owner)).map_err(Error::io(dir))?;
     }
-    let has_other_voters = found.has_peers(own) || found.membership.voter_ids().count() > 1;
-    let trust = Trust::at_start(found.recovering || !faults.is_empty(), has_other_voters);
+    let has_other_voters = inspection.has_peers(local_id) || inspection.membership.voter_ids().count() > 1;
+    let trust = Trust::at_start(inspection.recovering || !faults.is_empty(), has_other_voters);
     Ok((trust, if may_refuse { open_store()? } else { store }))
 }
 
-/// The state to begin with: the store's if it is on the log's history, else the newest snapshot's,
-/// else none, if the log goes back to its beginning.
-fn choose(
+/// Chooses the state to start from: the store's if it matches the log, and otherwise the newest
+/// snapshot's. Without either, the state is empty, and the log must be complete.
+fn choose_initial_state(
     log: &LogStore,
-    ends: Opened,
-    newest: Option<Loaded>,
+    bounds: LogBounds,
+    newest: Option<LoadedSnapshot>,
     store: Option<&OpenStore>,
     owner: Owner,
-) -> Result<Applied, Error> {
+) -> Result<AppliedState, Error> {
     let from_snapshot = match newest {
-        None => Applied::default(),
+        None => AppliedState::default(),
         Some((meta, payload)) => {
             let state = snapshots::decode(owner.cluster_id, &payload)
                 .map_err(|what| Error::Corrupt(format!("the newest snapshot: {what}")))?;
-            Applied { last: meta.last_log_id, membership: meta.last_membership, state }
+            AppliedState { last: meta.last_log_id, membership: meta.last_membership, state }
         }
     };
     if let Some(applied) = store.and_then(|store| store.applied.as_ref()) {
-        match fit(log, ends, applied, &from_snapshot)? {
-            Fit::OnTheLog => return Ok(applied.clone()),
-            Fit::Elsewhere => purlin_base::warn!(
+        match check_store_against_log(log, bounds, applied, &from_snapshot)? {
+            StoreConsistency::Consistent => return Ok(applied.clone()),
+            StoreConsistency::Inconsistent => purlin_base::warn!(
                 store = ?applied.last,
-                log = ?ends.last,
+                log = ?bounds.last,
                 "the metadata state store does not fit the log; rebuilding it"
             ),
         }
     }
-    if from_snapshot.last < ends.purged {
+    if from_snapshot.last < bounds.purged {
         return Err(Error::Corrupt(format!(
             "the log begins behind entry {:?}, but no whole snapshot reaches that far",
-            ends.purged
+            bounds.purged
         )));
     }
     Ok(from_snapshot)
 }
 
 /// Whether a stored state lies on the log's history.
-enum Fit {
-    OnTheLog,
-    Elsewhere,
+enum StoreConsistency {
+    Consistent,
+    Inconsistent,
 }
 
-fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Result<Fit, Error> {
-    if stored.last < ends.purged || stored.last < snapshot.last {
+fn check_store_against_log(log: &LogStore, bounds: LogBounds, stored: &AppliedState, snapshot: &AppliedState) -> Result<StoreConsistency, Error> {
+    if stored.last < bounds.purged || stored.last < snapshot.last {
         // The stored state is too old to replay from, or older than the snapshot.
-        return Ok(Fit::Elsewhere);
+        return Ok(StoreConsistency::Inconsistent);
     }
-    if stored.last == ends.purged || stored.last == snapshot.last {
-        return Ok(Fit::OnTheLog);
+    if stored.last == bounds.purged || stored.last == snapshot.last {
+        return Ok(StoreConsistency::Consistent);
     }
-    let Some(last) = stored.last else { return Ok(Fit::OnTheLog) };
-    let end = ends.last.map_or(0, |log_id| log_id.index + 1);
+    let Some(last) = stored.last else { return Ok(StoreConsistency::Consistent) };
+    let end = bounds.last.map_or(0, |log_id| log_id.index + 1);
     if last.index >= end {
-        return Ok(Fit::Elsewhere);
+        return Ok(StoreConsistency::Inconsistent);
     }
-    let there = log.entry(last.index).map_err(|error| Error::Corrupt(error.to_string()))?;
-    Ok(if there.is_some_and(|entry| entry.log_id == last) { Fit::OnTheLog } else { Fit::Elsewhere })
+    let log_entry = log.entry(last.index).map_err(|error| Error::Corrupt(error.to_string()))?;
+    Ok(if log_entry.is_some_and(|entry| entry.log_id == last) { StoreConsistency::Consistent } else { StoreConsistency::Inconsistent })
 }
 
 /// The parts of a running member that the node needs besides openraft.
@@ -307,7 +308,7 @@ impl Member {
             contacts: Arc::clone(&contacts),
             timing,
             disk_retry: disk_retry.clone(),
-            switches: Arc::default(),
+            flags: Arc::default(),
         };
         let node = raft_id(options.node_id);
         let raft = Raft::start(options, network.clone(), log.clone(), machine.clone()).await?;
@@ -331,8 +332,8 @@ impl Running {
         self.log.checkpoint().await
     }
 
-    /// The write that records a clean stop, if this member can vouch for its files. Ask while the
-    /// engine runs, and call it once the threads have ended.
+    /// The write that records a clean stop, if this member's files can be trusted. Get the closure
+    /// while the engine runs, and call it once the threads have ended.
     pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
         let voter = Arc::clone(&self.voter);
         let file = self.stop_file.clone();

@@ -46,17 +46,18 @@ pub(crate) struct Contacts {
     by_member: Mutex<BTreeMap<u64, Contact>>,
     /// The addresses that members gave in the handshakes of their own connections. A leader needs
     /// them if its followers have moved, because it cannot commit their new addresses without them.
-    ways: Mutex<BTreeMap<u64, Way>>,
+    advertised_addresses: Mutex<BTreeMap<u64, AdvertisedAddress>>,
     links: Mutex<Arc<Links>>,
     /// The voters whose heartbeats this member missed when it was last the controller.
     missed: Mutex<Vec<NodeId>>,
-    /// The last leader that this member followed, and the silence that it waits before it stands.
-    followed: Mutex<Option<(NodeId, Duration)>>,
+    /// The last leader that this member followed, and for how long that leader must be silent
+    /// before an election.
+    last_leader: Mutex<Option<(NodeId, Duration)>>,
 }
 
 /// Where a member says that it is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Way {
+struct AdvertisedAddress {
     address: String,
     /// Whether to try this address next, because the one in the membership failed last.
     preferred: bool,
@@ -88,12 +89,13 @@ impl Contacts {
     }
 
     pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
-        *self.followed.lock() = Some((leader, silence));
+        *self.last_leader.lock() = Some((leader, silence));
     }
 
-    /// Takes the previous controller, and a lower bound of its silence. Each term gets it once.
+    /// Takes the previous controller, and a lower bound of the time for which it was silent. A
+    /// second call returns `None`.
     pub(crate) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
-        self.followed.lock().take()
+        self.last_leader.lock().take()
     }
 
     pub(crate) fn set_missed(&self, voters: Vec<NodeId>) {
@@ -114,17 +116,17 @@ impl Contacts {
 
     /// Records the address that a member gave when it called.
     pub(crate) fn note_address(&self, member: u64, address: &str) {
-        let mut ways = self.ways.lock();
-        if ways.get(&member).is_none_or(|way| way.address != address) {
-            ways.insert(member, Way { address: address.to_owned(), preferred: false });
+        let mut advertised_addresses = self.advertised_addresses.lock();
+        if advertised_addresses.get(&member).is_none_or(|advertised| advertised.address != address) {
+            advertised_addresses.insert(member, AdvertisedAddress { address: address.to_owned(), preferred: false });
         }
     }
 
-    /// Where to try to reach a member that the membership has at `known`.
-    pub(crate) fn address(&self, member: u64, known: &str) -> String {
-        let ways = self.ways.lock();
-        let way = ways.get(&member).filter(|way| way.preferred);
-        way.map_or_else(|| known.to_owned(), |way| way.address.clone())
+    /// Where to try to reach a member that the membership has at `member_address`.
+    pub(crate) fn address(&self, member: u64, member_address: &str) -> String {
+        let advertised_addresses = self.advertised_addresses.lock();
+        let advertised = advertised_addresses.get(&member).filter(|advertised| advertised.preferred);
+        advertised.map_or_else(|| member_address.to_owned(), |advertised| advertised.address.clone())
     }
 
     /// Notes a failed call to `tried`. If the member was not there, the other address is next.
@@ -134,9 +136,9 @@ impl Contacts {
             error,
             Unreachable { .. } | OtherNode { .. } | OtherCluster { .. } | NotANode { .. }
         );
-        let mut ways = self.ways.lock();
-        if let Some(way) = ways.get_mut(&member).filter(|_| absent) {
-            way.preferred = way.address != tried;
+        let mut advertised_addresses = self.advertised_addresses.lock();
+        if let Some(advertised) = advertised_addresses.get_mut(&member).filter(|_| absent) {
+            advertised.preferred = advertised.address != tried;
         }
     }
 }
@@ -150,12 +152,12 @@ pub(super) struct Network {
     pub(super) contacts: Arc<Contacts>,
     pub(super) timing: RaftTiming,
     pub(super) disk_retry: DiskFullRetry,
-    pub(super) switches: Arc<Switches>,
+    pub(super) flags: Arc<NetworkFlags>,
 }
 
-/// Decisions of the background tasks that connections obey.
+/// Flags that the background tasks set and the connections read.
 #[derive(Debug, Default)]
-pub(super) struct Switches {
+pub(super) struct NetworkFlags {
     /// Send no appends, so that the others elect a new leader.
     pub(super) muted: AtomicBool,
     /// Most voters cannot connect to this member.
@@ -176,15 +178,15 @@ pub(super) struct Connection {
 type CallError = Unreachable<TypeConfig>;
 
 impl Network {
-    /// Calls a member that the membership lists at `known`. A shutdown ends the wait.
+    /// Calls a member that the membership lists at `member_address`. A shutdown ends the wait.
     pub(super) async fn call(
         &self,
         target: u64,
-        known: &str,
+        member_address: &str,
         call: RaftCall,
         within: Duration,
     ) -> Result<Payload, purlin_rpc::Error> {
-        let address = self.contacts.address(target, known);
+        let address = self.contacts.address(target, member_address);
         let response = tokio::select! {
             response = self.peers.raft(node_id(target), &address, call, within) => response,
             () = self.disk_retry.stopped() => {
@@ -208,14 +210,15 @@ impl Connection {
         response.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
     }
 
-    /// The member's vote, in response to a call with the vote `sent`: see [`progress::disown`].
-    fn screened(&self, theirs: Vote, sent: Vote) -> Vote {
-        progress::disown(self.target, theirs, sent, self.network.log.vote())
+    /// The member's vote, in response to a call with the vote `sent`: see
+    /// [`progress::supersede_forgotten_vote`].
+    fn sanitized_vote(&self, member_vote: Vote, sent: Vote) -> Vote {
+        progress::supersede_forgotten_vote(self.target, member_vote, sent, self.network.log.vote())
     }
 
     async fn append(&self, request: AppendRequest) -> Result<AppendResult<TypeConfig>, CallError> {
-        let Network { log, timing, switches, .. } = &self.network;
-        if switches.muted.load(Ordering::Relaxed) {
+        let Network { log, timing, flags, .. } = &self.network;
+        if flags.muted.load(Ordering::Relaxed) {
             return Err(CallError::from_string("this node cannot work as the controller"));
         }
         let AppendRequest { vote, prev_log_id: previous, leader_commit, .. } = request;
@@ -237,8 +240,8 @@ impl Connection {
             AppendResponse::PartialSuccess(_) => {
                 return Err(CallError::from_string("it acknowledged an entry that was not sent"));
             }
-            AppendResponse::HigherVote(theirs) => {
-                Err(AppendError::HigherVote(self.screened(theirs, vote)))
+            AppendResponse::HigherVote(member_vote) => {
+                Err(AppendError::HigherVote(self.sanitized_vote(member_vote, vote)))
             }
             AppendResponse::Conflict => {
                 if let Some(next) = progress::end_of_term(self.target, vote, previous, acknowledged)
@@ -267,21 +270,21 @@ impl Connection {
         let mut rest = snapshot.snapshot.as_slice();
         let mut offset = 0;
         loop {
-            let (data, behind) = rest.split_at(rest.len().min(RAFT_SNAPSHOT_PIECE_BYTES));
-            let done = behind.is_empty();
+            let (data, remainder) = rest.split_at(rest.len().min(RAFT_SNAPSHOT_PIECE_BYTES));
+            let done = remainder.is_empty();
             let piece = Piece { vote, meta: meta.clone(), offset, data: data.to_vec(), done };
-            let theirs = self.screened(self.send_piece(&piece).await?, vote);
-            if theirs > vote {
-                return Ok(theirs);
+            let member_vote = self.sanitized_vote(self.send_piece(&piece).await?, vote);
+            if member_vote > vote {
+                return Ok(member_vote);
             }
             if done {
                 if let Some(last) = meta.last_log_id {
                     self.network.log.progress().note_ack(self.target, vote, last, Some(last));
                 }
-                return Ok(theirs);
+                return Ok(member_vote);
             }
             offset += data.len() as u64;
-            rest = behind;
+            rest = remainder;
         }
     }
 
@@ -342,7 +345,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            theirs = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(theirs?)),
+            member_vote = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(member_vote?)),
         }
     }
 
@@ -351,16 +354,16 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: openraft::raft::VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<openraft::raft::VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let Network { log, switches, .. } = &self.network;
+        let Network { log, flags, .. } = &self.network;
         let held = log.progress().held(self.target);
         // Like an append, a vote waits for the other member's disk.
         let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
         let call = RaftCall::Vote(wire::pack(&VoteRequest::new(rpc.vote, rpc.last_log_id)));
         let response = self.call(call, within).await?;
-        let counts_rolled_back = switches.count_rolled_back.load(Ordering::Relaxed);
+        let counts_rolled_back = flags.count_rolled_back.load(Ordering::Relaxed);
         let VoteResponse { vote, vote_granted, last_log_id } =
-            log.progress().screen_vote(self.target, held, counts_rolled_back, response);
-        let vote = self.screened(vote, rpc.vote);
+            log.progress().discount_rolled_back_vote(self.target, held, counts_rolled_back, response);
+        let vote = self.sanitized_vote(vote, rpc.vote);
         Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id })
     }
 

@@ -16,13 +16,14 @@ use purlin_base::env::spawn;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The request that asks for a report.
+/// The pre-vote request, which asks a member for its vote and log end.
 pub(super) fn request() -> VoteRequest {
     VoteRequest::new(NO_VOTE, None)
 }
 
-/// Another such request. It is granted if the member would vote for a log that ends at `last`, although
-/// its own is longer. The response names an entry that the candidate must have.
+/// A waiver request, which is also a vote request for term 0. It is granted if the member would
+/// vote for a log that ends at `last`, although its own is longer. The response names an entry that
+/// the candidate must have.
 pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest {
     VoteRequest::new(Vote::new(0, 3), last)
 }
@@ -46,8 +47,8 @@ pub(super) fn response(
     }
 }
 
-/// The report in a response, or `None` for an abstention. A member that is recorded as diverged abstains
-/// too, even before it has noticed that in this run.
+/// The report in a response, or `None` for an abstention. A member that is recorded as diverged
+/// abstains too, even before it has noticed that in this run.
 pub(super) fn read(
     response: &VoteResponse,
     is_diverged: bool,
@@ -73,11 +74,12 @@ impl Voter {
         )
     }
 
-    /// Polls the other voters. Once the responses are `enough`, the rest get `linger` more.
+    /// Polls the other voters. Once `is_sufficient` accepts the responses, it waits at most
+    /// `linger` for the rest.
     pub(super) async fn poll(
         &self,
         linger: Duration,
-        enough: impl Fn(&PollResponses) -> bool,
+        is_sufficient: impl Fn(&PollResponses) -> bool,
     ) -> PollResponses {
         let membership = self.membership();
         let mut calls = FuturesUnordered::new();
@@ -90,12 +92,12 @@ impl Voter {
         let mut deadline = Instant::now() + self.timing().overdue();
         while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
             poll.extend(response);
-            if enough(&poll) {
+            if is_sufficient(&poll) {
                 deadline = deadline.min(Instant::now() + linger);
             }
         }
         drop(calls);
-        self.conflicts.sift(self, &mut poll).await;
+        self.conflicts.mark_conflicting(self, &mut poll).await;
         poll
     }
 
@@ -109,9 +111,9 @@ impl Voter {
                 self.probe(id, waiver_request(last)).await.filter(|response| response.vote_granted);
             let Some(required_entry) = waiver.and_then(|waiver| waiver.last_log_id) else { return };
             let log = self.log().clone();
-            let found =
+            let local_entry =
                 spawn::blocking("metadata history", move || log.id_at(required_entry.index)).await;
-            if rules::has_required_entry(required_entry, found.flatten(), last) {
+            if rules::has_required_entry(required_entry, local_entry.flatten(), last) {
                 report.last = last;
             }
         });

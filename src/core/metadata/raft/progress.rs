@@ -41,13 +41,13 @@ impl Progress {
     }
 
     pub(super) fn note_state(&mut self, state: &State) {
-        last_starts(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
+        last_served_epochs(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
     }
 
     /// Takes the evidence from a snapshot, which stands for entries that this member never sees.
-    pub(super) fn note_snapshot(&mut self, starts: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
+    pub(super) fn note_snapshot(&mut self, served_epochs: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
         if !Mutant::SnapshotStartsIgnored.is_active() {
-            starts.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
+            served_epochs.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
         }
     }
 
@@ -83,14 +83,15 @@ impl Progress {
         self.0.get(&id)?.held
     }
 
-    /// Whether a member that held `held` and whose log ends at `last` was rolled back.
+    /// Records and returns whether a member was rolled back: its log ends at `last`, although it
+    /// once held the index `held`.
     pub(super) fn check(&mut self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
         let last = last.map(|last| last.index);
         let rolled_back = last < held
             && !Mutant::RolledBackVoterVotes.is_active()
             && !Mutant::UndoneStartsIgnored.is_active();
-        let known = std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
-        if rolled_back && !known {
+        let was_rolled_back = std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
+        if rolled_back && !was_rolled_back {
             purlin_base::error!(
                 node = id,
                 held,
@@ -101,8 +102,8 @@ impl Progress {
         rolled_back
     }
 
-    /// The response to a vote request as openraft may see it.
-    pub(super) fn screen_vote(
+    /// Withdraws the grant from a rolled-back member's vote response, unless such votes count.
+    pub(super) fn discount_rolled_back_vote(
         &mut self,
         id: u64,
         held: Option<u64>,
@@ -122,7 +123,7 @@ impl Progress {
 }
 
 /// The registration with which each broker last served.
-pub(super) fn last_starts(state: &State) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
+pub(super) fn last_served_epochs(state: &State) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
     state.brokers().filter_map(|broker| {
         let serving = (!broker.fenced).then_some(broker.epoch);
         Some((broker.id, serving.or(state.last_served(broker.id))?))
@@ -141,19 +142,19 @@ pub(super) fn end_of_term(
     is_lost.then(|| Vote::new(leader.leader_id.term + 1, id))
 }
 
-/// The vote of member `id` as openraft may see it on a node that has `sent` its own. A vote for
-/// that node in a term that it has forgotten becomes a later one. openraft would adopt it, and go on as
-/// the candidate or leader of the earlier term.
-pub(super) fn disown(id: u64, theirs: Vote, sent: Vote, present: Vote) -> Vote {
-    let bug = if sent.committed {
+/// Adjusts the vote of member `id` before openraft sees it. If it is a vote for this node in a term
+/// that this node has forgotten, it is replaced by a vote of the next term. openraft would
+/// otherwise adopt it, and resume as the candidate or leader of the forgotten term.
+pub(super) fn supersede_forgotten_vote(id: u64, member_vote: Vote, sent: Vote, current: Vote) -> Vote {
+    let mutant = if sent.committed {
         Mutant::ForgottenLeadershipAdopted
     } else {
         Mutant::ForgottenVoteAdopted
     };
-    let named = theirs.leader_id;
-    match named.node_id == sent.leader_id.node_id && named > present.leader_id && !bug.is_active() {
-        true => Vote::new(named.term + 1, id),
-        false => theirs,
+    let voted_for = member_vote.leader_id;
+    match voted_for.node_id == sent.leader_id.node_id && voted_for > current.leader_id && !mutant.is_active() {
+        true => Vote::new(voted_for.term + 1, id),
+        false => member_vote,
     }
 }
 

@@ -3,7 +3,7 @@
 use super::super::state::Delta;
 use super::inspect::Inspection;
 use super::salvage::{self, QUARANTINE_DIR, Salvage};
-use super::store::{self, Applied, Owner};
+use super::store::{self, AppliedState, Owner};
 use super::{Error, machine};
 use crate::messages::types::{LogId, Vote, raft_id};
 use openraft::LogIdOptionExt as _;
@@ -51,47 +51,47 @@ pub(super) fn repair(
     owner: Owner,
     apply: bool,
 ) -> Result<StorageReport, Error> {
-    let own = raft_id(owner.node_id);
-    let mut found = Inspection::of(&**disk, dir, owner)?;
+    let local_id = raft_id(owner.node_id);
+    let mut inspection = Inspection::of(&**disk, dir, owner)?;
     let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
     let stored = stored.map_err(Error::foreign(state_dir, owner))?;
-    found.compare(stored.as_ref(), own);
-    if found.is_blank() {
+    inspection.compare(stored.as_ref(), local_id);
+    if inspection.is_blank() {
         return Err(Error::Corrupt(format!("{} holds nothing", dir.display())));
     }
     let mut report = StorageReport {
-        faults: found.faults.clone(),
-        entries: found.log.end - found.purged.next_index(),
+        faults: inspection.faults.clone(),
+        entries: inspection.log.end - inspection.purged.next_index(),
         ..StorageReport::default()
     };
-    for name in &found.corrupt_snapshots {
+    for name in &inspection.corrupt_snapshots {
         report.faults.push(format!("snapshot {name} is corrupt"));
         report.actions.push(format!("rename snapshot {name} to {name}.damaged"));
     }
-    if report.faults.is_empty() && !found.recovering {
+    if report.faults.is_empty() && !inspection.recovering {
         return Ok(report);
     }
     let mut salvage =
-        Salvage::collect(&**disk, dir, &found, stored.as_ref()).map_err(Error::io(dir))?;
-    let mut rebuild = !found.faults.is_empty();
-    if found.recovering {
+        Salvage::collect(&**disk, dir, &inspection, stored.as_ref()).map_err(Error::io(dir))?;
+    let mut rebuild = !inspection.faults.is_empty();
+    if inspection.recovering {
         report.faults.push("recovery from the other voters has not finished".to_owned());
         report.actions.push(
             "let this node vote with the entries that it has; this can lose committed changes, so \
              do it only if the other voters cannot form a quorum"
                 .to_owned(),
         );
-    } else if rebuild && found.has_peers(own) {
+    } else if rebuild && inspection.has_peers(local_id) {
         report.actions.push("none: start the node, and it recovers from the other voters".into());
         rebuild = false;
     } else if rebuild {
-        replay(&mut salvage, &found, owner, &mut report)?;
+        replay(&mut salvage, &inspection, owner, &mut report)?;
         report.actions.push(format!("move the log to {}", dir.join(QUARANTINE_DIR).display()));
     }
     if apply {
         let written = match rebuild {
             true => salvage.install(disk, dir, owner),
-            false if found.corrupt_snapshots.is_empty() => Ok(()),
+            false if inspection.corrupt_snapshots.is_empty() => Ok(()),
             false => salvage.save_base(disk, dir, owner),
         };
         written.and_then(|()| salvage::end_recovery(&**disk, dir)).map_err(Error::io(dir))?;
@@ -102,11 +102,11 @@ pub(super) fn repair(
 /// Applies the readable entries to the base. Every durable entry of a sole voter is committed.
 fn replay(
     salvage: &mut Salvage,
-    found: &Inspection,
+    inspection: &Inspection,
     owner: Owner,
     report: &mut StorageReport,
 ) -> Result<(), Error> {
-    let mut skip = |applied: &Applied, upto: u64| {
+    let mut skip = |applied: &AppliedState, upto: u64| {
         let from = applied.last.next_index();
         if from < upto {
             report.lost_entries += upto - from;
@@ -118,7 +118,7 @@ fn replay(
         skip(applied, index);
         machine::apply_entry(applied, entry, &mut Delta::default());
     }
-    let end = found.flushed.max(found.log.end).max(applied.last.next_index());
+    let end = inspection.flushed.max(inspection.log.end).max(applied.last.next_index());
     skip(applied, end);
     if applied.membership.log_id().is_none() || applied.state.node(owner.node_id).is_none() {
         return Err(Error::Corrupt("the entries that created the cluster are lost".to_owned()));

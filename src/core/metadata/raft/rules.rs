@@ -1,7 +1,8 @@
 //! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
 //!
 //! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
-//! safe when one member did forget. Only [`OwnMembership`] grants a vote that openraft would refuse.
+//! safe when one member did forget. Only [`OwnMembership`] grants a vote that openraft would
+//! refuse.
 
 use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
@@ -38,17 +39,17 @@ fn highest_vote(poll: &PollResponses) -> Vote {
 }
 
 /// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
-pub(super) fn vote_to_adopt(own: Vote, poll: &PollResponses) -> Option<Vote> {
+pub(super) fn vote_to_adopt(local_vote: Vote, poll: &PollResponses) -> Option<Vote> {
     let term = highest_vote(poll).leader_id.term;
-    (term > own.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
+    (term > local_vote.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
         .then(|| Vote::new(term, 0))
 }
 
-/// Whether a voter has not reported its term, and so may know a term that `own` has forgotten.
-pub(super) fn misses_a_term(own: u64, voters: &Voters, poll: &PollResponses) -> bool {
+/// Whether a voter has not reported its term, and so may know a term that `local_id` has forgotten.
+pub(super) fn misses_a_term(local_id: u64, voters: &Voters, poll: &PollResponses) -> bool {
     let has_reported =
         |report: &Option<Report>| report.is_some() || Mutant::AbstainerHidesTerm.is_active();
-    voters.iter().flatten().any(|id| *id != own && !poll.get(id).is_some_and(has_reported))
+    voters.iter().flatten().any(|id| *id != local_id && !poll.get(id).is_some_and(has_reported))
 }
 
 /// The vote with which a member starts: it knows no leader, and has no lease. openraft resumes no
@@ -60,15 +61,15 @@ pub(super) fn vote_at_start(stored: Vote) -> Vote {
 /// Whether the other voters can form a quorum, and so hold everything that was committed. `since`
 /// is the entry that named the voters; a later vote for another node shows that there are more.
 pub(super) fn has_peers(
-    own: u64,
+    local_id: u64,
     voters: &Voters,
     since: Option<LogId>,
     vote: Option<Vote>,
 ) -> bool {
     let followed = |vote: Vote| {
-        vote.leader_id.node_id != own && Some(vote.leader_id) > since.map(|id| id.leader_id)
+        vote.leader_id.node_id != local_id && Some(vote.leader_id) > since.map(|id| id.leader_id)
     };
-    is_quorum(voters, |id| id != own) || vote.is_some_and(followed)
+    is_quorum(voters, |id| id != local_id) || vote.is_some_and(followed)
 }
 
 /// Whether a sole voter is an older copy: it would otherwise have every entry of its learner.
@@ -101,7 +102,7 @@ impl Trust {
         }
     }
 
-    /// Whether the member still has to catch up with a target.
+    /// Whether the member still has to reach its catch-up target.
     pub(super) fn is_pending(self) -> bool {
         matches!(self, Self::Restarted | Self::Lost)
     }
@@ -113,7 +114,8 @@ impl Trust {
     }
 }
 
-/// An upper bound on everything that a member may have promised before it restarted.
+/// The catch-up target: an upper bound on everything that a member may have promised before it
+/// restarted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
     voters: Voters,
@@ -125,7 +127,7 @@ pub(super) struct Target {
 
 /// What a member accepts from a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Intake {
+pub(super) enum AppendPolicy {
     All,
     /// The entries up to the next change of members. The target says nothing about later voters.
     UpToChange,
@@ -136,8 +138,9 @@ pub(super) enum Intake {
     Deposed(Vote),
 }
 
-impl Intake {
-    /// How many of a request's entries the member takes. Each comes with whether it changes the members.
+impl AppendPolicy {
+    /// How many of a request's entries the member takes. Each comes with whether it changes the
+    /// members.
     pub(super) fn count(
         self,
         mut entries: impl ExactSizeIterator<Item = (LogId, bool)>,
@@ -155,7 +158,7 @@ impl Intake {
     }
 }
 
-/// A member's trust in itself, and what would restore it.
+/// A member's trust in itself, and the catch-up target that would restore it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TrustStatus {
     pub(super) trust: Trust,
@@ -170,12 +173,13 @@ impl TrustStatus {
         self.target.as_ref().is_none_or(is_outdated)
     }
 
-    /// The target, if the respondents are a quorum without the member `own`: they then intersect every
-    /// quorum that it was part of. They must include the voters that they have voted for, because
-    /// such a leader may still complete a quorum with an acknowledgement that the member has lost.
+    /// The catch-up target, if the respondents are a quorum without the member `local_id`: they
+    /// then intersect every quorum that it was part of. They must include the voters that they have
+    /// voted for, because such a leader may still complete a quorum with an acknowledgement that
+    /// the member has lost.
     pub(super) fn target_of(
         &self,
-        own: u64,
+        local_id: u64,
         voters: &Voters,
         poll: &PollResponses,
     ) -> Option<Target> {
@@ -184,10 +188,10 @@ impl TrustStatus {
             self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {
             poll.get(&id).is_some_and(|report| report.is_some() || abstentions_count)
-                || (id == own && Mutant::TargetCountsItself.is_active())
+                || (id == local_id && Mutant::TargetCountsItself.is_active())
         };
         let is_silent_voter = |id: u64| {
-            id != own && !poll.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
+            id != local_id && !poll.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
         };
         let misses_leader = !Mutant::TargetWithoutLeader.is_active()
             && poll.values().flatten().any(|report| is_silent_voter(report.vote.leader_id.node_id));
@@ -221,21 +225,21 @@ impl TrustStatus {
     }
 
     /// What the member accepts from a leader with this vote, while its log names these voters.
-    pub(super) fn intake(&self, sender: Vote, voters: &Voters) -> Intake {
+    pub(super) fn append_policy(&self, sender: Vote, voters: &Voters) -> AppendPolicy {
         match (self.trust, self.target.as_ref().filter(|_| !self.needs_target(voters))) {
-            (Trust::Full | Trust::Assumed, _) => Intake::All,
+            (Trust::Full | Trust::Assumed, _) => AppendPolicy::All,
             (_, Some(target))
                 if sender < target.vote && !Mutant::DeposedLeaderFollowed.is_active() =>
             {
-                Intake::Deposed(target.vote)
+                AppendPolicy::Deposed(target.vote)
             }
-            (_, Some(_)) if Mutant::TargetOutlivesVoters.is_active() => Intake::All,
-            (_, Some(_)) => Intake::UpToChange,
-            (Trust::Lost, None) if Mutant::DamagedVoterAcknowledges.is_active() => Intake::All,
+            (_, Some(_)) if Mutant::TargetOutlivesVoters.is_active() => AppendPolicy::All,
+            (_, Some(_)) => AppendPolicy::UpToChange,
+            (Trust::Lost, None) if Mutant::DamagedVoterAcknowledges.is_active() => AppendPolicy::All,
             (Trust::Restarted, None) if Mutant::RestartedVoterAcknowledges.is_active() => {
-                Intake::All
+                AppendPolicy::All
             }
-            (_, None) => Intake::Committed,
+            (_, None) => AppendPolicy::Committed,
         }
     }
 }
@@ -306,9 +310,9 @@ pub(super) struct OwnMembership {
 }
 
 impl OwnMembership {
-    /// Whether the member accepts a candidate although that has a shorter log. Every entry after the
-    /// committed change needs a majority of voters without this member, and so does the candidate.
-    /// That holds because the committed change is a joint membership.
+    /// Whether the member accepts a candidate although that has a shorter log. Every entry after
+    /// the committed change needs a majority of voters without this member, and so does the
+    /// candidate. That holds because the committed change is a joint membership.
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
         !self.is_voter
             && last < self.last
@@ -323,21 +327,21 @@ impl OwnMembership {
     }
 }
 
-/// Whether a log that ends at `last` has the entry `required_entry`. After a fork, a later log may lack it.
-/// `found` is the log's entry at that index, unless that is purged.
+/// Whether a log that ends at `last` has the entry `required_entry`. After a fork, a later log may
+/// lack it. `entry_at_index` is the log's entry at that index, unless that is purged.
 pub(super) fn has_required_entry(
     required_entry: LogId,
-    found: Option<LogId>,
+    entry_at_index: Option<LogId>,
     last: Option<LogId>,
 ) -> bool {
-    found.map_or(last.is_some_and(|last| last.index >= required_entry.index), |found| {
-        found == required_entry
+    entry_at_index.map_or(last.is_some_and(|last| last.index >= required_entry.index), |entry_at_index| {
+        entry_at_index == required_entry
     })
 }
 
 /// Whether no single log can hold both entries.
-pub(super) fn diverge(one: LogId, other: LogId) -> bool {
-    one.index.cmp(&other.index) != one.cmp(&other)
+pub(super) fn diverge(first: LogId, other: LogId) -> bool {
+    first.index.cmp(&other.index) != first.cmp(&other)
 }
 
 #[cfg(test)]

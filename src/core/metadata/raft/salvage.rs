@@ -5,7 +5,7 @@
 use super::inspect::{Inspection, RECOVERING};
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::{self, SNAPSHOT_DIR, Snapshots};
-use super::store::{Applied, Owner};
+use super::store::{AppliedState, Owner};
 use super::{checked_file, entry, vote};
 use crate::messages::types::{Entry, NO_VOTE, Vote};
 use openraft::LogIdOptionExt as _;
@@ -22,10 +22,10 @@ const QUARANTINED_LOGS_MAX: usize = 3;
 /// Directory of corrupt logs, inside the member's.
 pub(super) const QUARANTINE_DIR: &str = "quarantine";
 
-/// The newest intact state, and the readable entries behind it, which may have gaps.
+/// The newest intact state, and the readable entries after it, which may have gaps.
 #[derive(Debug)]
 pub(super) struct Salvage {
-    pub(super) base: Applied,
+    pub(super) base: AppliedState,
     pub(super) entries: BTreeMap<u64, Entry>,
     pub(super) vote: Vote,
 }
@@ -35,7 +35,7 @@ impl Salvage {
         disk: &dyn Disk,
         dir: &Path,
         found: &Inspection,
-        stored: Option<&Applied>,
+        stored: Option<&AppliedState>,
     ) -> io::Result<Self> {
         let newer = stored.filter(|stored| stored.last > found.snapshot.last);
         let base = newer.unwrap_or(&found.snapshot).clone();

@@ -1,7 +1,7 @@
 //! Reads the Raft log's segment files without opening the log, which would change them.
 //!
-//! An entry repeats its index and term under the batch's checksum, so every byte is checked, and
-//! an entry can be recognised anywhere behind a corrupt range.
+//! An entry repeats its index and term under the batch's checksum, so every byte is checked, and an
+//! entry can be recognised anywhere after a corrupt range.
 
 use super::entry;
 use crate::messages::types::{Entry, LogId};
@@ -20,13 +20,13 @@ pub(super) const LOG_DIR: &str = "log";
 /// How far a log is intact.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// The index behind the intact prefix.
+    /// The first index after the intact prefix.
     pub(super) end: u64,
     /// The last entry of that prefix.
     pub(super) last: Option<LogId>,
     /// Segment and position of the first bytes that do not continue the prefix.
     pub(super) broken_at: Option<(u64, u64)>,
-    /// Whether the first segment begins behind the log's start.
+    /// Whether the first segment begins after the log's start.
     pub(super) lacks_start: bool,
 }
 

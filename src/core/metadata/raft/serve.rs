@@ -5,7 +5,7 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
-use super::rules::Intake;
+use super::rules::AppendPolicy;
 use super::voter::Voter;
 use super::{cold_start, poll, progress, snapshots, vote_check};
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
@@ -30,17 +30,17 @@ pub(crate) struct Service {
     voter: Arc<Voter>,
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
-    gathered: Mutex<Gathered>,
+    snapshot_buffer: Mutex<SnapshotBuffer>,
     /// The controller resends an entry many times a second; one log line is enough.
     undecodable: Once,
 }
 
-/// The pieces of a snapshot so far.
+/// Collects the pieces of the snapshot that is being received.
 #[derive(Debug, Default)]
-struct Gathered(Option<Incoming>);
+struct SnapshotBuffer(Option<IncomingSnapshot>);
 
 #[derive(Debug)]
-struct Incoming {
+struct IncomingSnapshot {
     meta: SnapshotMeta,
     bytes: Vec<u8>,
     last_piece: Instant,
@@ -52,14 +52,14 @@ fn declined(what: impl fmt::Display) -> Declined {
 
 impl Service {
     pub(crate) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
-        Self { voter, cluster_id, gathered: Mutex::default(), undecodable: Once::new() }
+        Self { voter, cluster_id, snapshot_buffer: Mutex::default(), undecodable: Once::new() }
     }
 
     /// Responds to one call. An error means that nothing was acknowledged.
     pub(crate) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
         match call {
             RaftCall::Append(request) => {
-                self.gathered.lock().drop_stale();
+                self.snapshot_buffer.lock().drop_stale();
                 let request = wire::unpack(&request).inspect_err(|error| {
                     self.undecodable.call_once(|| {
                         purlin_base::error!(%error, "cannot decode metadata from the controller; upgrade this node");
@@ -69,7 +69,7 @@ impl Service {
             }
             RaftCall::Vote(request) => Ok(wire::pack(&self.vote(wire::unpack(&request)?).await?)),
             RaftCall::Snapshot(request) => {
-                Ok(wire::pack(&self.take_piece(wire::unpack(&request)?).await?))
+                Ok(wire::pack(&self.receive_piece(wire::unpack(&request)?).await?))
             }
         }
     }
@@ -92,8 +92,8 @@ impl Service {
         voter.note_leader_contact(sender);
         self.require_working_disk()?;
         let voters = voter.voters();
-        let intake = voter.trust_status().intake(sender, &voters);
-        if let Intake::Deposed(vote) = intake {
+        let append_policy = voter.trust_status().append_policy(sender, &voters);
+        if let AppendPolicy::Deposed(vote) = append_policy {
             return Ok(AppendResponse::HigherVote(vote));
         }
         let ids = request.entries.iter().map(|entry| entry.log_id);
@@ -101,15 +101,16 @@ impl Service {
             .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
             .map_err(Declined)?;
         voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
-        let own = voter.log().vote();
-        if sender < own {
-            // openraft would refuse the entries, but believe the commit, which nothing has checked.
-            return Ok(AppendResponse::HigherVote(own));
+        let local_vote = voter.log().vote();
+        if sender < local_vote {
+            // openraft would refuse the entries, but accept the commit index, which nothing has
+            // checked.
+            return Ok(AppendResponse::HigherVote(local_vote));
         }
         let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
-        let count = intake
+        let count = append_policy
             .count(request.entries.iter().map(|entry| (entry.log_id, is_change(entry))), committed);
-        let is_partial = count < request.entries.len() || intake == Intake::Committed;
+        let is_partial = count < request.entries.len() || append_policy == AppendPolicy::Committed;
         request.entries.truncate(count);
         let last = request.entries.last().map(|entry| entry.log_id);
         let response = voter.raft.append_entries(request).await.map_err(declined)?;
@@ -174,7 +175,7 @@ impl Service {
         Ok(response)
     }
 
-    async fn take_piece(&self, piece: Piece) -> Result<SnapshotPieceResponse, Declined> {
+    async fn receive_piece(&self, piece: Piece) -> Result<SnapshotPieceResponse, Declined> {
         self.voter.note_leader_contact(piece.vote);
         self.require_working_disk()?;
         self.voter
@@ -186,13 +187,13 @@ impl Service {
         }
         let sender = piece.vote;
         let done = piece.done;
-        if let Some(mismatch) = self.gathered.lock().add(piece)? {
+        if let Some(mismatch) = self.snapshot_buffer.lock().add(piece)? {
             return Ok(SnapshotPieceResponse::Mismatch(mismatch));
         }
         if !done {
             return Ok(SnapshotPieceResponse::Taken(vote));
         }
-        let Some(Incoming { meta, bytes, .. }) = self.gathered.lock().0.take() else {
+        let Some(IncomingSnapshot { meta, bytes, .. }) = self.snapshot_buffer.lock().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
         };
         let cluster_id = self.cluster_id;
@@ -201,7 +202,7 @@ impl Service {
         let checked = spawn::blocking("snapshot check", move || {
             let state = snapshots::decode(cluster_id, &bytes)?;
             voter.check_snapshot(last, &state)?;
-            voter.log().progress().note_snapshot(progress::last_starts(&state));
+            voter.log().progress().note_snapshot(progress::last_served_epochs(&state));
             Ok::<_, String>(bytes)
         });
         let bytes = match checked.await {
@@ -209,12 +210,12 @@ impl Service {
             Some(Err(what)) => return Err(declined(format!("the snapshot can't be used: {what}"))),
             None => return Err(declined("the snapshot could not be checked")),
         };
-        let taken = self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
-        Ok(SnapshotPieceResponse::Taken(taken.map_err(declined)?))
+        let installed = self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
+        Ok(SnapshotPieceResponse::Taken(installed.map_err(declined)?))
     }
 }
 
-impl Gathered {
+impl SnapshotBuffer {
     /// Frees the memory of a transfer that its sender has abandoned.
     fn drop_stale(&mut self) {
         let idle = Duration::from_millis(RAFT_SNAPSHOT_IDLE_MS);
@@ -237,18 +238,18 @@ impl Gathered {
         if offset == 0 {
             let meta = piece.meta.clone();
             let bytes = Vec::new();
-            self.0 = Some(Incoming { meta, bytes, last_piece: Instant::now() });
+            self.0 = Some(IncomingSnapshot { meta, bytes, last_piece: Instant::now() });
         }
-        let known = self.0.as_mut().filter(|known| known.meta == piece.meta);
-        let length = known.as_ref().map_or(0, |known| known.bytes.len());
-        if let Some(known) = known {
+        let incoming_snapshot = self.0.as_mut().filter(|incoming_snapshot| incoming_snapshot.meta == piece.meta);
+        let length = incoming_snapshot.as_ref().map_or(0, |incoming_snapshot| incoming_snapshot.bytes.len());
+        if let Some(incoming_snapshot) = incoming_snapshot {
             if length == offset {
-                known.bytes.extend_from_slice(&piece.data);
-                known.last_piece = Instant::now();
+                incoming_snapshot.bytes.extend_from_slice(&piece.data);
+                incoming_snapshot.last_piece = Instant::now();
                 return Ok(None);
             }
-            let again = known.bytes.get(offset..end) == Some(&piece.data[..]);
-            if again && (!piece.done || end == length) {
+            let is_duplicate = incoming_snapshot.bytes.get(offset..end) == Some(&piece.data[..]);
+            if is_duplicate && (!piece.done || end == length) {
                 return Ok(None);
             }
         }
@@ -268,47 +269,47 @@ mod tests {
         Piece { vote, meta, offset, data: data.to_vec(), done }
     }
 
-    fn bytes(gathered: &Gathered) -> &[u8] {
-        &gathered.0.as_ref().expect("something arrived").bytes
+    fn bytes(snapshot_buffer: &SnapshotBuffer) -> &[u8] {
+        &snapshot_buffer.0.as_ref().expect("something arrived").bytes
     }
 
     #[test]
     fn pieces_are_put_together_and_what_does_not_follow_is_not_taken() {
-        let mut gathered = Gathered::default();
-        let mismatch = gathered.add(piece(5, 3, b"def", false)).expect("answered");
+        let mut snapshot_buffer = SnapshotBuffer::default();
+        let mismatch = snapshot_buffer.add(piece(5, 3, b"def", false)).expect("answered");
         assert_eq!(mismatch.expect("nothing came before").expect.offset, 0);
-        assert_eq!(gathered.add(piece(5, 0, b"abc", false)).expect("taken"), None);
-        assert_eq!(gathered.add(piece(5, 3, b"def", false)).expect("taken"), None);
-        assert_eq!(gathered.add(piece(5, 3, b"def", false)).expect("made twice"), None);
-        assert_eq!(bytes(&gathered), b"abcdef");
-        let gap = gathered.add(piece(5, 9, b"jkl", true)).expect("answered");
+        assert_eq!(snapshot_buffer.add(piece(5, 0, b"abc", false)).expect("taken"), None);
+        assert_eq!(snapshot_buffer.add(piece(5, 3, b"def", false)).expect("taken"), None);
+        assert_eq!(snapshot_buffer.add(piece(5, 3, b"def", false)).expect("made twice"), None);
+        assert_eq!(bytes(&snapshot_buffer), b"abcdef");
+        let gap = snapshot_buffer.add(piece(5, 9, b"jkl", true)).expect("answered");
         assert_eq!(gap.expect("a gap").expect.offset, 6);
-        let other = gathered.add(piece(5, 3, b"xyz", false)).expect("answered");
+        let other = snapshot_buffer.add(piece(5, 3, b"xyz", false)).expect("answered");
         assert!(other.is_some(), "other bytes in the same place");
-        let other = gathered.add(piece(6, 6, b"ghi", true)).expect("answered");
+        let other = snapshot_buffer.add(piece(6, 6, b"ghi", true)).expect("answered");
         assert!(other.is_some(), "another snapshot");
-        let early = gathered.add(piece(5, 0, b"abc", false)).expect("taken");
-        assert_eq!((early, bytes(&gathered)), (None, &b"abc"[..]), "begun anew");
+        let early = snapshot_buffer.add(piece(5, 0, b"abc", false)).expect("taken");
+        assert_eq!((early, bytes(&snapshot_buffer)), (None, &b"abc"[..]), "begun anew");
     }
 
     #[test]
     fn no_piece_makes_the_buffer_larger_than_a_snapshot_may_be() {
-        let mut gathered = Gathered::default();
-        assert_eq!(gathered.add(piece(5, 0, b"abc", false)).expect("taken"), None);
+        let mut snapshot_buffer = SnapshotBuffer::default();
+        assert_eq!(snapshot_buffer.add(piece(5, 0, b"abc", false)).expect("taken"), None);
         let beyond = METADATA_SNAPSHOT_BYTES_MAX as u64;
-        assert!(gathered.add(piece(5, beyond, b"x", false)).is_err());
-        assert!(gathered.0.is_none(), "and the rest is dropped");
-        assert!(gathered.add(piece(5, u64::MAX, b"x", false)).is_err());
+        assert!(snapshot_buffer.add(piece(5, beyond, b"x", false)).is_err());
+        assert!(snapshot_buffer.0.is_none(), "and the rest is dropped");
+        assert!(snapshot_buffer.add(piece(5, u64::MAX, b"x", false)).is_err());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_that_nobody_goes_on_with_is_dropped() {
-        let mut gathered = Gathered::default();
-        gathered.add(piece(5, 0, b"abc", false)).expect("taken");
-        gathered.drop_stale();
-        assert!(gathered.0.is_some());
+        let mut snapshot_buffer = SnapshotBuffer::default();
+        snapshot_buffer.add(piece(5, 0, b"abc", false)).expect("taken");
+        snapshot_buffer.drop_stale();
+        assert!(snapshot_buffer.0.is_some());
         tokio::time::advance(Duration::from_millis(RAFT_SNAPSHOT_IDLE_MS + 1)).await;
-        gathered.drop_stale();
-        assert!(gathered.0.is_none());
+        snapshot_buffer.drop_stale();
+        assert!(snapshot_buffer.0.is_none());
     }
 }

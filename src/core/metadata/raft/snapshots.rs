@@ -36,7 +36,7 @@ pub(super) const SUFFIX: &str = ".snapshot";
 const VERSION: u8 = 1;
 
 /// A snapshot in memory: what it covers, and its payload.
-pub(super) type Loaded = (SnapshotMeta, Vec<u8>);
+pub(super) type LoadedSnapshot = (SnapshotMeta, Vec<u8>);
 
 /// The snapshots of one member.
 #[derive(Debug)]
@@ -46,15 +46,15 @@ pub(super) struct Snapshots {
     /// The snapshots that are known to be intact on disk, oldest first.
     kept: Mutex<Vec<SnapshotMeta>>,
     /// A copy of the newest one, should its file go bad while the member runs.
-    spare: Mutex<Option<Loaded>>,
+    newest_in_memory: Mutex<Option<LoadedSnapshot>>,
 }
 
 impl Snapshots {
     /// Loads the directory, and also returns the newest intact snapshot. Corrupt files are logged
     /// and renamed, so that older ones are used.
-    pub(super) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<(Self, Option<Loaded>)> {
+    pub(super) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<(Self, Option<LoadedSnapshot>)> {
         checked_file::remove_leftovers(&*disk, &dir)?;
-        let this = Self { disk, dir, kept: Mutex::default(), spare: Mutex::default() };
+        let this = Self { disk, dir, kept: Mutex::default(), newest_in_memory: Mutex::default() };
         let mut newest = None;
         for entry in this.disk.list(&this.dir)? {
             if entry.is_dir || !entry.name.ends_with(SUFFIX) {
@@ -80,7 +80,7 @@ impl Snapshots {
                 }
             }
         }
-        this.spare.lock().clone_from(&newest);
+        this.newest_in_memory.lock().clone_from(&newest);
         Ok((this, newest))
     }
 
@@ -95,7 +95,7 @@ impl Snapshots {
         kept.push(meta.clone());
         kept.sort_dyn_by_key(file_name);
         if kept.last() == Some(meta) {
-            *self.spare.lock() = Some((meta.clone(), payload.to_vec()));
+            *self.newest_in_memory.lock() = Some((meta.clone(), payload.to_vec()));
         }
         let surplus = kept.len().saturating_sub(METADATA_SNAPSHOTS_KEPT);
         let oldest: Vec<SnapshotMeta> = kept.drain(..surplus).collect();
@@ -110,8 +110,8 @@ impl Snapshots {
     }
 
     /// The newest snapshot. A file that went bad is written again.
-    pub(super) fn newest(&self) -> Result<Option<Loaded>, FileError> {
-        let Some((meta, payload)) = self.spare.lock().clone() else { return Ok(None) };
+    pub(super) fn newest(&self) -> Result<Option<LoadedSnapshot>, FileError> {
+        let Some((meta, payload)) = self.newest_in_memory.lock().clone() else { return Ok(None) };
         match self.read_file(&file_name(&meta)) {
             Ok(Some(_)) => {}
             Err(error @ FileError::Version(_)) => return Err(error),
@@ -138,7 +138,7 @@ impl Snapshots {
         self.kept.lock().first()?.last_log_id
     }
 
-    fn read_file(&self, name: &str) -> Result<Option<Loaded>, FileError> {
+    fn read_file(&self, name: &str) -> Result<Option<LoadedSnapshot>, FileError> {
         read_named(&*self.disk, &self.dir, name)
     }
 }
@@ -148,7 +148,7 @@ pub(super) fn read_named(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,
-) -> Result<Option<Loaded>, FileError> {
+) -> Result<Option<LoadedSnapshot>, FileError> {
     match read_at(disk, dir, name)? {
         Some((meta, _)) if file_name(&meta) != name => {
             Err(FileError::Corrupt(format!("it holds snapshot {}", meta.snapshot_id)))
@@ -162,7 +162,7 @@ pub(super) fn read_at(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,
-) -> Result<Option<Loaded>, FileError> {
+) -> Result<Option<LoadedSnapshot>, FileError> {
     let Some(mut bytes) = checked_file::read(disk, dir, name, MAGIC)? else {
         return Ok(None);
     };
@@ -243,10 +243,10 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, Strin
 
 /// Splits off the next length-prefixed part.
 fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, behind) = rest.split_first_chunk::<4>()?;
+    let (length, remainder) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-    let (part, behind) = behind.split_at_checked(length)?;
-    *rest = behind;
+    let (part, remainder) = remainder.split_at_checked(length)?;
+    *rest = remainder;
     Some(part)
 }
 
@@ -264,7 +264,7 @@ mod tests {
         SnapshotMeta { last_log_id, last_membership, snapshot_id: format!("s{index}") }
     }
 
-    fn open(dir: &tempfile::TempDir) -> (Snapshots, Option<Loaded>) {
+    fn open(dir: &tempfile::TempDir) -> (Snapshots, Option<LoadedSnapshot>) {
         std::fs::create_dir_all(dir.path().join("snapshots")).expect("made");
         Snapshots::open(Arc::new(RealDisk), dir.path().join("snapshots")).expect("opens")
     }

@@ -1,9 +1,10 @@
 //! The applied state in sled, so that a start need not replay the log.
 //!
-//! One tree. The key `m` holds what the rest belongs to: cluster, node, last applied entry,
-//! membership, and count and fingerprint of all records; keys that begin with `r` are the records.
-//! Every batch of applied entries is one atomic sled batch. A thread of its own writes and flushes
-//! (blocking flush only: sled's asynchronous one can hang), so that no runtime waits for it.
+//! The store is one sled tree. The key `m` describes its content: cluster, node, last applied
+//! entry, membership, and count and fingerprint of all records; keys that begin with `r` are the
+//! records. Every batch of applied entries is one atomic sled batch. A thread of its own writes and
+//! flushes (blocking flush only: sled's asynchronous one can hang), so that no runtime waits for
+//! it.
 //!
 //! The store never holds the only copy of anything. If it does not open, fails its check or does
 //! not fit the log, it is deleted and rebuilt. A failed write only disables it until the next
@@ -35,7 +36,7 @@ const RECORD_PREFIX: u8 = b'r';
 
 /// A state, with the last entry and the membership that were applied to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Applied {
+pub(super) struct AppliedState {
     pub(super) last: Option<LogId>,
     pub(super) membership: Membership,
     pub(super) state: State,
@@ -109,7 +110,7 @@ struct Store {
     records: Records,
 }
 
-fn guarded<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+fn catch_sled_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(StoreError::Panicked))
 }
 
@@ -121,7 +122,7 @@ impl Store {
     fn open(dir: &Path, owner: Owner) -> Result<Self, StoreError> {
         RealDisk.create_dir_all(dir)?;
         remove_unfinished_snapshots(dir)?;
-        guarded(|| {
+        catch_sled_panic(|| {
             let config = sled::Config::new()
                 .path(dir)
                 .cache_capacity(METADATA_STORE_CACHE_BYTES)
@@ -132,10 +133,10 @@ impl Store {
     }
 
     /// What is stored, if anything.
-    fn load(&mut self) -> Result<Option<Applied>, StoreError> {
+    fn load(&mut self) -> Result<Option<AppliedState>, StoreError> {
         let owner = self.owner;
         let db = &self.db;
-        let loaded = guarded(|| {
+        let loaded = catch_sled_panic(|| {
             let corrupted = |what: String| StoreError::Corrupt(what);
             let Some(meta) = db.get(META_KEY)? else { return Ok(None) };
             let meta: Meta =
@@ -155,7 +156,7 @@ impl Store {
                 return Err(corrupted(format!("it holds {records:?}, not {:?}", meta.records)));
             }
             let state = loader.finish().map_err(|error| corrupted(error.to_string()))?;
-            let applied = Applied { last: meta.last, membership: meta.membership, state };
+            let applied = AppliedState { last: meta.last, membership: meta.membership, state };
             Ok(Some((applied, records)))
         })?;
         Ok(loaded.map(|(applied, records)| {
@@ -184,9 +185,9 @@ impl Store {
     }
 
     /// Replaces everything.
-    fn reset(&mut self, applied: &Applied) -> Result<(), StoreError> {
+    fn reset(&mut self, applied: &AppliedState) -> Result<(), StoreError> {
         let db = &self.db;
-        guarded(|| Ok(db.clear()?))?;
+        catch_sled_panic(|| Ok(db.clear()?))?;
         let mut batch = sled::Batch::default();
         let mut records = Records::default();
         record::visit(&applied.state, |key, value| {
@@ -200,7 +201,7 @@ impl Store {
         &mut self,
         mut batch: sled::Batch,
         records: Records,
-        applied: &Applied,
+        applied: &AppliedState,
     ) -> Result<(), StoreError> {
         let meta = Meta {
             owner: self.owner,
@@ -210,22 +211,22 @@ impl Store {
         };
         batch.insert(META_KEY, codec::encode(VERSION, &meta));
         let db = &self.db;
-        guarded(|| Ok(db.apply_batch(batch)?))?;
+        catch_sled_panic(|| Ok(db.apply_batch(batch)?))?;
         self.records = records;
         Ok(())
     }
 
     fn flush(&self) -> Result<(), StoreError> {
         let db = &self.db;
-        guarded(|| {
+        catch_sled_panic(|| {
             db.flush()?;
             Ok(())
         })
     }
 }
 
-/// sled writes its own snapshots under a name that its reader takes for finished ones; killed in
-/// the middle, it would never open again.
+/// sled writes its own snapshots under a name that its reader mistakes for finished ones. After a
+/// kill during such a write, the store would never open again.
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in RealDisk.list(dir)? {
         if entry.name.starts_with("snap.") && entry.name.ends_with(".generating") {
@@ -240,12 +241,12 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
 pub(super) struct Step {
     pub(super) before: State,
     pub(super) delta: Delta,
-    pub(super) after: Applied,
+    pub(super) after: AppliedState,
 }
 
 enum Job {
     Write(Box<Step>),
-    Reset(Box<Applied>),
+    Reset(Box<AppliedState>),
     Flush(oneshot::Sender<()>),
 }
 
@@ -263,7 +264,7 @@ impl StoreWriter {
         self.send(Job::Write(Box::new(step))).await;
     }
 
-    pub(super) async fn reset(&self, applied: Applied) {
+    pub(super) async fn reset(&self, applied: AppliedState) {
         self.send(Job::Reset(Box::new(applied))).await;
     }
 
@@ -293,8 +294,8 @@ impl StoreWriter {
 pub(super) struct OpenStore {
     store: Store,
     dir: PathBuf,
-    /// What it holds; nothing if it is new.
-    pub(super) applied: Option<Applied>,
+    /// The stored state, or `None` if the store is new.
+    pub(super) applied: Option<AppliedState>,
 }
 
 /// Opens the store in `dir`, and recreates it if it is unusable. If that fails too, the node runs
@@ -334,7 +335,7 @@ pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner>
 
 /// The content of the store in `dir`, or its owner if that is another. Reads a temporary copy,
 /// because sled rewrites the files that it opens.
-pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<Applied>, Owner>> {
+pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<AppliedState>, Owner>> {
     if RealDisk.list(dir).is_err() {
         return Ok(Ok(None));
     }
@@ -342,7 +343,7 @@ pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<Applied
     // A copy is left over only if an earlier call was killed.
     let _ = RealDisk.remove_dir_all(&copy);
     let loaded = copy_dir(dir, &copy)
-        .map(|()| guarded(|| open_and_load(&copy, owner).map(|open| open.applied)));
+        .map(|()| catch_sled_panic(|| open_and_load(&copy, owner).map(|open| open.applied)));
     let _ = RealDisk.remove_dir_all(&copy);
     Ok(match loaded? {
         Err(StoreError::Foreign(found)) => Err(found),
@@ -380,7 +381,7 @@ impl OpenStore {
     /// Starts the thread. With `reset`, the store is first made to hold exactly that.
     pub(super) fn start(
         self,
-        reset: Option<Applied>,
+        reset: Option<AppliedState>,
     ) -> (StoreWriter, Option<std::thread::JoinHandle<()>>) {
         let (sender, receiver) = mpsc::channel(METADATA_STORE_QUEUE_MAX);
         let Self { store, dir, applied: _ } = self;
@@ -394,7 +395,7 @@ impl OpenStore {
     }
 }
 
-fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Receiver<Job>) {
+fn run(mut store: Store, dir: &Path, reset: Option<AppliedState>, mut jobs: mpsc::Receiver<Job>) {
     let mut result = match reset {
         Some(applied) => store.reset(&applied),
         None => Ok(()),

@@ -5,7 +5,7 @@ use super::super::state::{Delta, State};
 use super::super::wire;
 use super::inspect::Inspection;
 use super::salvage::Salvage;
-use super::store::{self, Applied, Owner};
+use super::store::{self, AppliedState, Owner};
 use super::{Error, machine, poll, rules};
 use crate::limits::recovery::FORCED_CALL_MS_MAX;
 use crate::messages::consensus::VoteResponse;
@@ -29,7 +29,7 @@ const FORCED_INDEX_GAP: u64 = 1 << 24;
 #[derive(Debug)]
 pub struct Survivor {
     node: NodeId,
-    applied: Applied,
+    applied: AppliedState,
     term: u64,
     /// Evidence that some of its metadata is corrupt or missing.
     pub faults: Vec<String>,
@@ -58,16 +58,16 @@ impl Survivor {
     }
 
     fn collect(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
-        let mut found = Inspection::of(disk, dir, owner)?;
+        let mut inspection = Inspection::of(disk, dir, owner)?;
         let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
         let stored = stored.map_err(Error::foreign(state_dir, owner))?;
-        found.compare(stored.as_ref(), raft_id(owner.node_id));
+        inspection.compare(stored.as_ref(), raft_id(owner.node_id));
         let Salvage { base: mut applied, entries, vote } =
-            Salvage::collect(disk, dir, &found, stored.as_ref()).map_err(Error::io(dir))?;
+            Salvage::collect(disk, dir, &inspection, stored.as_ref()).map_err(Error::io(dir))?;
         for entry in entries.into_values() {
             machine::apply_entry(&mut applied, entry, &mut Delta::default());
         }
-        Ok(Self { node: owner.node_id, applied, term: vote.leader_id.term, faults: found.faults })
+        Ok(Self { node: owner.node_id, applied, term: vote.leader_id.term, faults: inspection.faults })
     }
 
     pub fn state(&self) -> &State {
@@ -115,14 +115,14 @@ impl Survivor {
         cluster_id: ClusterId,
         state: State,
     ) -> io::Result<()> {
-        let own = raft_id(self.node);
-        let vote = Vote::new(self.term + 1, own);
+        let local_id = raft_id(self.node);
+        let vote = Vote::new(self.term + 1, local_id);
         let last =
             Some(LogId::new(vote.leader_id, self.applied.last.next_index() + FORCED_INDEX_GAP));
         let rpc = state.node(self.node).map(|node| node.rpc.clone()).unwrap_or_default();
-        let members = BTreeMap::of([(own, Peer { rpc })]);
+        let members = BTreeMap::of([(local_id, Peer { rpc })]);
         let membership = Membership::new(last, Members::from(members));
-        let base = Applied { last, membership, state };
+        let base = AppliedState { last, membership, state };
         let owner = Owner { cluster_id, node_id: self.node };
         Salvage { base, entries: BTreeMap::new(), vote }.install(disk, dir, owner)
     }

@@ -1,8 +1,9 @@
 //! A leader hands its role to another voter (decision 020).
 //!
 //! openraft stops the leader's proposals and heartbeats, and announces the successor to the voters.
-//! It would also have the successor stand unchecked, and wait for that for ever. Here the
-//! announcement only ends the lease early, so the election obeys every rule of an ordinary one.
+//! It would also make the successor campaign without any checks, and wait for that indefinitely.
+//! Here the announcement only ends the lease early, so the election obeys every rule of an ordinary
+//! one.
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
 
@@ -25,13 +26,14 @@ impl Release {
         Self { leader, successor }
     }
 
-    /// Whether it ends the lease of a member with this vote. A late one ends no later leadership.
+    /// Whether this release ends the lease of a member with this vote. A delayed release does not
+    /// end a later leadership.
     pub(super) fn ends(self, vote: Vote) -> bool {
         self.leader == vote
     }
 
     /// Whether the member `id`, which has this vote, stands without waiting for its timeout.
-    pub(super) fn names(self, id: u64, vote: Vote) -> bool {
+    pub(super) fn names_as_successor(self, id: u64, vote: Vote) -> bool {
         self.ends(vote) && self.successor == id
     }
 
@@ -48,12 +50,12 @@ pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
 }
 
 impl Voter {
-    /// The other voters that could elect a successor now. It waits longest for the `favourite`.
-    pub(crate) async fn supporters(&self, favourite: u64) -> BTreeSet<u64> {
+    /// The other voters that could elect a successor now. It waits longest for the `preferred`.
+    pub(crate) async fn supporters(&self, preferred: u64) -> BTreeSet<u64> {
         let leader = self.log().vote();
         let voters = self.voters();
         let enough = |poll: &PollResponses| {
-            poll.contains_key(&favourite)
+            poll.contains_key(&preferred)
                 && rules::is_quorum(&voters, |id| id == self.id || poll.contains_key(&id))
         };
         let poll = self.poll(self.timing().lease() / 2, enough).await;
@@ -71,14 +73,14 @@ impl Voter {
     /// Opens the connection for a release, so that the handshake does not lengthen the pause.
     async fn connect(&self, id: u64) -> Option<u64> {
         let membership = self.membership();
-        let known = &membership.membership().get_node(&id)?.rpc;
-        let address = self.network.contacts.address(id, known);
+        let member_address = &membership.membership().get_node(&id)?.rpc;
+        let address = self.network.contacts.address(id, member_address);
         self.network.peers.connect(node_id(id), &address, self.timing().overdue()).await.ok()?;
         Some(id)
     }
 
-    /// Gives up the leadership. Returns the next leader, which need not be the `successor`, or `None`
-    /// if this member hears of none soon.
+    /// Gives up the leadership. Returns the next leader, which need not be the `successor`, or
+    /// `None` if this member hears of none soon.
     pub(crate) async fn transfer_to(&self, successor: u64) -> Option<u64> {
         let leader = self.log().vote();
         if !leader.committed || leader.leader_id.node_id != self.id {
@@ -112,9 +114,9 @@ impl Voter {
         self.raft.released().is_some_and(|release| release.ends(self.log().vote()))
     }
 
-    /// Whether that leader has named this member.
+    /// Whether the resigning leader has named this member as its successor.
     pub(super) fn is_successor(&self) -> bool {
-        self.raft.released().is_some_and(|release| release.names(self.id, self.log().vote()))
+        self.raft.released().is_some_and(|release| release.names_as_successor(self.id, self.log().vote()))
     }
 
     /// Steps down after a transfer that nobody has completed. openraft cannot cancel one.
@@ -147,9 +149,9 @@ mod tests {
         let leader = Vote::new_committed(5, 1);
         let release = Release::new(leader, 2);
         assert_eq!(wire::pack(&release).raw().concat(), [1, 5, 1, 1, 2]);
-        assert!(release.ends(leader) && release.names(2, leader) && !release.names(3, leader));
+        assert!(release.ends(leader) && release.names_as_successor(2, leader) && !release.names_as_successor(3, leader));
         for later in [Vote::new_committed(5, 3), Vote::new_committed(6, 1), Vote::new(6, 2)] {
-            assert!(!release.ends(later) && !release.names(2, later));
+            assert!(!release.ends(later) && !release.names_as_successor(2, later));
         }
         let fallback = release.fallback().expect("it steps down");
         assert!(leader < fallback && fallback <= Vote::new(6, 0));

@@ -1,7 +1,7 @@
 //! Periodic reactions to the state of this member's storage and links.
 
 use super::voter::Voter;
-use crate::limits::METADATA_QUORUM_LOOK_MS;
+use crate::limits::METADATA_QUORUM_CHECK_MS;
 use purlin_base::env::pulse;
 use purlin_base::ordered::Tree;
 use std::sync::atomic::Ordering;
@@ -14,9 +14,9 @@ impl Voter {
         loop {
             let stalled = self.log().is_stalled();
             // openraft steps down only for a higher vote. A leader that falls silent is replaced.
-            let cut_off = self.network.switches.cut_off.load(Ordering::Relaxed);
+            let cut_off = self.network.flags.cut_off.load(Ordering::Relaxed);
             let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
-            match (self.network.switches.muted.swap(mute, Ordering::Relaxed), mute) {
+            match (self.network.flags.muted.swap(mute, Ordering::Relaxed), mute) {
                 (false, true) if stalled => {
                     purlin_base::error!("metadata writes are stalled; leaving the quorum");
                 }
@@ -28,9 +28,9 @@ impl Voter {
             }
             if !stalled {
                 self.record_voters().await;
-                self.skip_unreadable().await;
+                self.compact_unreadable_entries().await;
             }
-            pulse::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
+            pulse::sleep(Duration::from_millis(METADATA_QUORUM_CHECK_MS)).await;
         }
     }
 
@@ -46,7 +46,7 @@ impl Voter {
     }
 
     /// Replaces entries that became unreadable with a snapshot of the state in memory.
-    async fn skip_unreadable(&self) {
+    async fn compact_unreadable_entries(&self) {
         let Some(index) = self.log().unreadable() else { return };
         let snapshot = self.raft.report().snapshot;
         let _ = match snapshot.filter(|snapshot| snapshot.index >= index) {

@@ -46,12 +46,12 @@ pub(super) fn read_vote_named(
     }
 }
 
-/// Notes, durably, that the log begins behind this entry.
+/// Notes, durably, that the log begins after this entry.
 pub(super) fn save_purged(disk: &dyn Disk, dir: &Path, purged: &LogId) -> io::Result<()> {
     checked_file::replace(disk, dir, PURGED, PURGED_MAGIC, &codec::encode(VERSION, purged))
 }
 
-/// What [`save_purged`] noted last; nothing while the log begins at its beginning.
+/// What [`save_purged`] noted last; `None` if nothing was purged.
 pub(super) fn read_purged(disk: &dyn Disk, dir: &Path) -> Result<Option<LogId>, FileError> {
     read_as(disk, dir, PURGED, PURGED_MAGIC)
 }
@@ -103,7 +103,7 @@ pub(super) fn committed_hint(disk: &dyn Disk, dir: &Path) -> Option<LogId> {
     read_as(disk, dir, COMMITTED, COMMITTED_MAGIC).ok().flatten()
 }
 
-/// Sets the marks for an empty log that starts behind `purged`.
+/// Sets the marks for an empty log that starts after `purged`.
 pub(super) fn reset_marks(disk: &dyn Disk, dir: &Path, purged: Option<LogId>) -> io::Result<()> {
     match purged {
         Some(purged) => save_purged(disk, dir, &purged)?,

@@ -13,7 +13,8 @@ use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A candidate that does not go by the clock skips a random number of terms, up to this.
+/// A candidate that does not derive its term from the clock skips a random number of terms, up to
+/// this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
 /// How long voters that stopped at different times wait for one that outlived them. It is shorter,
 /// because no operator can accept a risk until there is a controller.
@@ -52,7 +53,7 @@ pub(super) struct Learner {
 /// What a voter in its cold start has learned from the other members.
 #[derive(Debug)]
 pub(super) struct Responses<'a> {
-    pub(super) own: u64,
+    pub(super) local_id: u64,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
     /// Its own last change of members.
@@ -73,11 +74,11 @@ impl Responses<'_> {
     fn silent_voters(&self) -> Vec<u64> {
         let mut voters = BTreeSet::new();
         voters.extend(self.voters.iter().flatten().copied());
-        voters.into_iter().filter(|id| *id != self.own && !self.poll.contains_key(id)).collect()
+        voters.into_iter().filter(|id| *id != self.local_id && !self.poll.contains_key(id)).collect()
     }
 
-    /// Whether a replacement could be unknown. One of all voters knows of any, and so does one that
-    /// has kept running.
+    /// Whether a replacement of a voter could be unknown to those that responded. That is ruled out
+    /// if all voters responded, or if one of them has kept running.
     pub(super) fn may_miss_replacement(&self) -> bool {
         !self.has_running_voter && !self.silent_voters().is_empty()
     }
@@ -99,11 +100,11 @@ impl Responses<'_> {
         }
         let silent_voters = self.silent_voters();
         let served = |id: &u64| self.serving.contains(id);
-        let one_left_early = !self.poll.keys().chain([&self.own]).all(served)
+        let any_stopped_early = !self.poll.keys().chain([&self.local_id]).all(served)
             || self.poll.values().flatten().any(|report| report.last < self.applied);
         let is_clean = |id: u64| {
             self.stopped_cleanly.contains(&id)
-                && (id == self.own || report(id).is_some_and(|report| !report.rolled_back))
+                && (id == self.local_id || report(id).is_some_and(|report| !report.rolled_back))
         };
         // A later leader may have committed a change that is older than this voter's last entry.
         let contradicts = |learner: &Learner| {
@@ -112,10 +113,10 @@ impl Responses<'_> {
         };
         VoteCheck {
             longer,
-            is_clean: is_clean(self.own) && rules::is_quorum(self.voters, is_clean),
+            is_clean: is_clean(self.local_id) && rules::is_quorum(self.voters, is_clean),
             is_contradicted: self.learners.iter().any(contradicts)
                 && !Mutant::NewerMembershipIgnored.is_active(),
-            is_staggered: one_left_early
+            is_staggered: any_stopped_early
                 && silent_voters.iter().any(served)
                 && !Mutant::LastVoterNotAwaited.is_active(),
             silent_voters,
@@ -131,7 +132,8 @@ struct VoteCheck {
     longer: Vec<u64>,
     /// Whether a learner with a later log has other members.
     is_contradicted: bool,
-    /// Whether the group went on with a silent voter, and without one of those present.
+    /// Whether the group kept running with a voter that is now silent, after one of the responding
+    /// voters had stopped.
     is_staggered: bool,
     /// Whether a quorum stopped cleanly, and no later run of its voters is known.
     is_clean: bool,
@@ -165,19 +167,19 @@ impl VoteCheck {
 /// may have changed since the copy, or since that run. Nor does having followed or led.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
-    pub(super) own: u64,
+    pub(super) local_id: u64,
     pub(super) vote: Vote,
     pub(super) is_cold: bool,
     /// Whether a member has not reported its term.
     pub(super) misses_a_term: bool,
     /// How the previous run ended, if cleanly.
     pub(super) stop: Option<CleanStop>,
-    /// The term from which this run's last candidacy went on.
-    pub(super) stood_from: Option<u64>,
+    /// The term from which this run's last candidacy started.
+    pub(super) last_candidacy_term: Option<u64>,
 }
 
 impl TermSkip {
-    /// The term to go on from, if it is not the present one.
+    /// The term to skip to, or `None` to continue from the current one.
     pub(super) fn fresh_term(self, now: TimestampMs, random: u64) -> Option<u64> {
         if Mutant::TermsNotSkipped.is_active()
             || (!self.is_cold && Mutant::TermsSkippedOnlyWhenCold.is_active())
@@ -185,18 +187,18 @@ impl TermSkip {
         {
             return None;
         }
-        let present = self.vote.leader_id.term;
+        let current_term = self.vote.leader_id.term;
         // A repeated election goes on from a fresh term already, and terms are finite. A candidate
         // that has yielded to another skips again, or the two could stay in step.
-        let is_retry = self.stood_from.is_some_and(|term| {
-            term == present || self.vote.leader_id == Vote::new(term + 1, self.own).leader_id
+        let is_retry = self.last_candidacy_term.is_some_and(|term| {
+            term == current_term || self.vote.leader_id == Vote::new(term + 1, self.local_id).leader_id
         });
-        // A wrong clock uses up many terms, so an ordinary start does not ask it.
+        // A wrong clock uses up many terms, so an ordinary start does not use the clock.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
-            Some(term) if term > present => Some(term),
+            Some(term) if term > current_term => Some(term),
             Some(_) if Mutant::OvertakenStopSkipsNothing.is_active() => None,
-            _ => (!is_retry).then_some(present + 1 + random % RANDOM_TERMS_MAX),
+            _ => (!is_retry).then_some(current_term + 1 + random % RANDOM_TERMS_MAX),
         }
     }
 }
@@ -232,12 +234,12 @@ mod tests {
     #[test]
     fn a_candidate_skips_terms_unless_it_goes_on_from_its_own() {
         let cold = TermSkip {
-            own: 2,
+            local_id: 2,
             vote: Vote::new(50, 2),
             is_cold: true,
             misses_a_term: true,
             stop: None,
-            stood_from: None,
+            last_candidacy_term: None,
         };
         let warm = TermSkip { is_cold: false, misses_a_term: false, ..cold };
         let stopped_in =
@@ -246,10 +248,10 @@ mod tests {
             (cold, Some(58)),
             (TermSkip { stop: stopped_in(50), ..cold }, Some(70)),
             (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
-            (TermSkip { stood_from: Some(48), ..cold }, Some(58)),
-            (TermSkip { stood_from: Some(49), ..cold }, None),
-            (TermSkip { stood_from: Some(49), own: 1, ..cold }, Some(58)),
-            (TermSkip { stood_from: Some(50), ..cold }, None),
+            (TermSkip { last_candidacy_term: Some(48), ..cold }, Some(58)),
+            (TermSkip { last_candidacy_term: Some(49), ..cold }, None),
+            (TermSkip { last_candidacy_term: Some(49), local_id: 1, ..cold }, Some(58)),
+            (TermSkip { last_candidacy_term: Some(50), ..cold }, None),
             (TermSkip { stop: stopped_in(50), misses_a_term: false, ..cold }, Some(58)),
             (warm, Some(58)),
         ] {

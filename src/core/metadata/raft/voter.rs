@@ -7,7 +7,7 @@ use super::super::state::{State, divergence_advice};
 use super::super::{Image, RaftTiming};
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
-use super::divergence::{self, LocalView, Starts};
+use super::divergence::{self, LocalView, RegistrationHistory};
 use super::engine::Raft;
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
@@ -172,7 +172,7 @@ impl Voter {
 
     /// Records whether most voters cannot connect to this member, which must then not lead.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
-        self.network.switches.cut_off.store(is_cut_off, Ordering::Relaxed);
+        self.network.flags.cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -188,7 +188,7 @@ impl Voter {
         if !self.leads() {
             return self.leader_contact().at.elapsed() <= lease;
         }
-        if self.network.switches.cut_off.load(Ordering::Relaxed) {
+        if self.network.flags.cut_off.load(Ordering::Relaxed) {
             return false;
         }
         // openraft sends no heartbeats while it waits for a sync.
@@ -269,21 +269,22 @@ impl Voter {
         self.divergence().map_or(Ok(()), Err)
     }
 
-    /// Rejects a leader of an earlier term that has committed another history. Its quorum has gone on
-    /// without this member, which would otherwise depose it, and make that quorum the one that stops.
+    /// Rejects a leader of an earlier term that has committed another history. Its quorum has gone
+    /// on without this member, which would otherwise depose it, and make that quorum the one that
+    /// stops.
     pub(super) async fn check_earlier_leader(
         &self,
         sender: Vote,
         committed: Option<LogId>,
     ) -> Result<(), String> {
         let local_view = self.local_view();
-        let Some(theirs) = committed else { return Ok(()) };
-        let Some(index) = local_view.index_to_compare(sender, theirs) else { return Ok(()) };
+        let Some(leader_commit) = committed else { return Ok(()) };
+        let Some(index) = local_view.index_to_compare(sender, leader_commit) else { return Ok(()) };
         let log = self.log().clone();
-        let found = spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
-        match local_view.contradicted_entry(found, theirs) {
-            Some(own) => Err(self.diverged(&format!(
-                "this node applied metadata entry {own}, but the controller has committed {theirs}"
+        let entry_at_index = spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
+        match local_view.contradicted_entry(entry_at_index, leader_commit) {
+            Some(local) => Err(self.diverged(&format!(
+                "this node applied metadata entry {local}, but the controller has committed {leader_commit}"
             ))),
             None => Ok(()),
         }
@@ -303,10 +304,10 @@ impl Voter {
         let node = node_id(self.id);
         // The view is read first, so that the image is not older than its applied entry.
         let local_view = self.local_view();
-        let own = self.log().image().map(|image| Starts::of(image.state(), node));
-        let own =
-            Starts { served: self.served.get().copied().flatten(), ..own.unwrap_or_default() };
-        let checked = local_view.check_snapshot(&own, last, &Starts::of(state, node));
+        let local = self.log().image().map(|image| RegistrationHistory::of(image.state(), node));
+        let local =
+            RegistrationHistory { served: self.served.get().copied().flatten(), ..local.unwrap_or_default() };
+        let checked = local_view.check_snapshot(&local, last, &RegistrationHistory::of(state, node));
         checked.map_err(|evidence| self.diverged(&evidence.to_string()))
     }
 
@@ -335,7 +336,7 @@ impl Voter {
             calls.push(timeout(self.timing().overdue(), self.query(*id, &peer.rpc)));
         }
         let responses = futures::future::join_all(calls).await;
-        let is_one_absent = responses.iter().any(|response| !matches!(response, Ok(Some(_))));
+        let is_any_absent = responses.iter().any(|response| !matches!(response, Ok(Some(_))));
         for response in responses {
             if let Ok(Some((node, Some(report)))) = response
                 && rules::is_behind_learner(self.log().last(), &report)
@@ -348,7 +349,7 @@ impl Voter {
                 self.trust_status().trust = Trust::Lost;
             }
         }
-        if is_one_absent && !self.is_recovering() {
+        if is_any_absent && !self.is_recovering() {
             self.skip_terms(true).await;
         }
     }
@@ -362,7 +363,7 @@ impl Voter {
         }
     }
 
-    /// Restores trust after a start.
+    /// Catches up with the other voters after a start, and then lets this member trust its files.
     async fn verify(&self) {
         let trust = self.trust_status().trust;
         if !trust.is_pending() {

@@ -50,7 +50,7 @@ impl SharedLog {
         let job = self.lock().flushing().start_flush();
         let Some(job) = job else {
             return match self.lock().failure() {
-                Some(why) => Err(io::Error::other(why.to_owned())),
+                Some(reason) => Err(io::Error::other(reason.to_owned())),
                 None => Ok(()),
             };
         };
@@ -90,11 +90,11 @@ impl Writer {
             // The caller may have been shut down meanwhile.
             let _ = response.send(task());
         });
-        self.0.send(job).await.map_err(|_| gone())?;
-        result.await.map_err(|_| gone())?
+        self.0.send(job).await.map_err(|_| thread_ended())?;
+        result.await.map_err(|_| thread_ended())?
     }
 }
 
-fn gone() -> io::Error {
+fn thread_ended() -> io::Error {
     io::Error::other("the thread that writes the Raft log has ended")
 }

@@ -2,7 +2,7 @@
 
 use super::mesh::{Group, wait};
 use super::*;
-use crate::controller::membership::succession::YIELD_PAUSE_MS;
+use crate::controller::membership::succession::RESIGN_PAUSE_MS;
 use crate::state::configs::ConfigResource;
 use crate::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker, configs,
@@ -155,7 +155,7 @@ async fn a_drained_controller_yields_unless_all_voters_are_drained() {
     wait("the move", async || (group.controller().await == last).then_some(())).await;
     let before = term(&group, last);
     drain(&group, last).await;
-    sleep(Duration::from_millis(YIELD_PAUSE_MS) + Duration::from_secs(2)).await;
+    sleep(Duration::from_millis(RESIGN_PAUSE_MS) + Duration::from_secs(2)).await;
     assert_eq!(term(&group, last), before);
     group.stop().await;
 }

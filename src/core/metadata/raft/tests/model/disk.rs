@@ -3,7 +3,7 @@
 use crate::messages::consensus::History;
 use crate::messages::types::{LogId, Vote, node_id};
 use crate::raft::clean_stop::CleanStop;
-use crate::raft::divergence::Starts;
+use crate::raft::divergence::RegistrationHistory;
 use crate::raft::rules::{self, OwnMembership, Voters};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,7 +189,7 @@ impl Brokers {
         this
     }
 
-    pub(super) fn last_starts(&self) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
+    pub(super) fn last_served_epochs(&self) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
         (1..SLOTS).filter_map(|id| Some((node_id(id as u64), broker_epoch(self.served[id]?))))
     }
 
@@ -200,13 +200,13 @@ impl Brokers {
         })
     }
 
-    pub(super) fn starts(&self, node: u64) -> Starts {
+    pub(super) fn starts(&self, node: u64) -> RegistrationHistory {
         let mut registrations = BTreeMap::new();
         for (id, epoch, run) in self.registered() {
             registrations.insert(id, (epoch, IncarnationId([run; 16])));
         }
         let served = self.served[node as usize].map(broker_epoch);
-        Starts { registrations, served, is_diverged: self.diverged.has(node) }
+        RegistrationHistory { registrations, served, is_diverged: self.diverged.has(node) }
     }
 }
 

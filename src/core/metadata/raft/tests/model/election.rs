@@ -155,7 +155,7 @@ impl World {
         };
         let has_record = |voter| self.process(voter).is_cold && self.process(voter).stop.is_some();
         let polled = Responses {
-            own: id,
+            local_id: id,
             last: disk.last(),
             applied: disk.last_applied(),
             change: disk.members_id(),
@@ -179,12 +179,12 @@ impl World {
     pub(super) fn skip_terms(&mut self, id: u64, misses_a_term: bool, is_far: bool) {
         let Node { disk, process, .. } = self.node(id);
         let skip = TermSkip {
-            own: id,
+            local_id: id,
             vote: disk.vote,
             is_cold: process.is_cold,
             misses_a_term,
             stop: process.stop,
-            stood_from: process.stood_from,
+            last_candidacy_term: process.last_candidacy_term,
         };
         let mut fresh = None;
         for attempt in 1..32 {
@@ -194,7 +194,7 @@ impl World {
                 break;
             }
         }
-        self.process_mut(id).stood_from = fresh.or(Some(skip.vote.leader_id.term));
+        self.process_mut(id).last_candidacy_term = fresh.or(Some(skip.vote.leader_id.term));
         if let Some(term) = fresh {
             self.adopt(id, Vote::new(term, 0));
         }
@@ -232,11 +232,11 @@ impl World {
         let own = self.disk(id).vote;
         let progress = &mut self.process_mut(id).progress;
         let held = progress.held(voter);
-        let response = progress.screen_vote(voter, held, counts_rolled_back, response);
+        let response = progress.discount_rolled_back_vote(voter, held, counts_rolled_back, response);
         if response.vote_granted {
             self.count_vote(id, voter);
         } else {
-            let theirs = progress::disown(voter, response.vote, own, own);
+            let theirs = progress::supersede_forgotten_vote(voter, response.vote, own, own);
             self.yield_to(id, Vote { committed: false, ..theirs });
         }
     }
@@ -278,7 +278,7 @@ impl World {
             }
         }
         if reached.has(successor)
-            && release.names(successor, self.disk(successor).vote)
+            && release.names_as_successor(successor, self.disk(successor).vote)
             && self.may_campaign(successor)
         {
             self.start_election(successor, false);

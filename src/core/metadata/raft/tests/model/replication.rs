@@ -4,8 +4,8 @@ use super::checker::{Invariant, Rare};
 use super::disk::{Brokers, Entry, Fact, Members, Set, last_members};
 use super::world::{Node, Role, World};
 use crate::messages::types::{LogId, Vote};
-use crate::raft::divergence::Starts;
-use crate::raft::rules::Intake;
+use crate::raft::divergence::RegistrationHistory;
+use crate::raft::rules::AppendPolicy;
 use crate::raft::{progress, vote_check};
 
 /// What becomes of one append.
@@ -97,7 +97,7 @@ impl World {
                 _ if delivery == Delivery::ResponseLost => return,
                 Response::Matched(count) => return self.note_ack(id, member, count),
                 Response::HigherVote(theirs) => {
-                    return self.yield_to(id, progress::disown(member, theirs, vote, vote));
+                    return self.yield_to(id, progress::supersede_forgotten_vote(member, theirs, vote, vote));
                 }
             }
         }
@@ -136,9 +136,9 @@ impl World {
             return Response::Declined;
         }
         self.note_leader_contact(id, sender);
-        let intake =
-            self.process(id).trust_status.intake(sender, &self.disk(id).members().joint_config());
-        if let Intake::Deposed(vote) = intake {
+        let append_policy =
+            self.process(id).trust_status.append_policy(sender, &self.disk(id).members().joint_config());
+        if let AppendPolicy::Deposed(vote) = append_policy {
             self.checker.note(Rare::DeposedLeaderRefused);
             return Response::HigherVote(vote);
         }
@@ -158,13 +158,13 @@ impl World {
         }
         let entries = self.disk(leader).log[from..upto].iter();
         let entries = entries.map(|entry| (entry.id, matches!(entry.fact, Fact::Members(_))));
-        let upto = from + intake.count(entries, committed);
+        let upto = from + append_policy.count(entries, committed);
         let response = self.append(id, leader, from, upto);
         if matches!(response, Response::Matched(_)) {
             if vote_check::ends_cold_start(self.disk(id).last(), committed) {
                 self.process_mut(id).is_cold = false;
             }
-            if intake == Intake::Committed && upto == from {
+            if append_policy == AppendPolicy::Committed && upto == from {
                 return Response::Declined;
             }
         }
@@ -217,11 +217,11 @@ impl World {
         }
         let entries = self.disk(leader).log[..count].to_vec();
         let brokers = Brokers::of(&entries);
-        let own = Starts { served: self.process(id).served, ..self.disk(id).brokers().starts(id) };
+        let own = RegistrationHistory { served: self.process(id).served, ..self.disk(id).brokers().starts(id) };
         if local_view.check_snapshot(&own, last, &brokers.starts(id)).is_err() {
             return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }
-        self.process_mut(id).progress.note_snapshot(brokers.last_starts());
+        self.process_mut(id).progress.note_snapshot(brokers.last_served_epochs());
         self.adopt(id, sender);
         if last > local_view.applied {
             self.note_snapshot(id, &entries);

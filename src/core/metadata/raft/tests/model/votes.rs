@@ -224,7 +224,7 @@ impl Cluster {
                 }
             }
             Step::Yield(id) => {
-                if !(succession::should_yield(&self.view(id)) && self.hand_over(id)) {
+                if !(succession::should_resign(&self.view(id)) && self.hand_over(id)) {
                     self.violation = self.violation.or(self.check_stay(id));
                 }
             }
@@ -299,7 +299,7 @@ impl Cluster {
         });
         let present = members.successors.unwrap_or(members.voters).count() as usize;
         let view = View {
-            own: leader,
+            local_id: leader,
             target: voters::target(&self.metadata.state, SETTINGS[leader as usize], present),
             nodes: NODES.into_iter().map(|id| (id, node(id))).collect(),
             members: NODES.into_iter().map(|id| (id, member(id))).collect(),

@@ -48,7 +48,7 @@ pub(super) struct Process {
     pub(super) is_cold: bool,
     /// The time since a quorum first supported it during its cold start.
     pub(super) waited: Option<Duration>,
-    pub(super) stood_from: Option<u64>,
+    pub(super) last_candidacy_term: Option<u64>,
     pub(super) stop: Option<CleanStop>,
     /// From the metadata at the start: who served, and with which registration this node did.
     pub(super) serving: Set,
@@ -73,8 +73,8 @@ impl Process {
             is_diverged: false,
             is_cold: true,
             waited: None,
-            stood_from: None,
-            stop: disk.stop.take().filter(|stop| stop.vouches_for(trust, disk.vote, disk.last())),
+            last_candidacy_term: None,
+            stop: disk.stop.take().filter(|stop| stop.matches_files(trust, disk.vote, disk.last())),
             serving: brokers.serving,
             served: brokers.served[id as usize].map(broker_epoch),
             was_clean: std::mem::take(&mut disk.is_clean),
