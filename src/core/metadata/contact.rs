@@ -13,7 +13,8 @@ const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 const NEVER: i64 = -1;
 
 /// How old the controller's confirmation of its leadership may be when it extends a session. A
-/// successor's sessions begin no earlier than that confirmation, so a node's ends this much sooner.
+/// successor starts its sessions no earlier than that confirmation, so each node ends its lease
+/// this much sooner.
 pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
     session_timeout_ms / 10
 }
@@ -26,48 +27,48 @@ pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
 
 /// The send time of the last heartbeat to which the controller responded "not fenced".
 #[derive(Debug)]
-pub(super) struct Contact {
-    requested_ms: AtomicI64,
-    ever: AtomicBool,
+pub(super) struct SessionLease {
+    sent_ms: AtomicI64,
+    ever_confirmed: AtomicBool,
     timeout_ms: i64,
     session_ms: i64,
     own_reduction_ms: i64,
 }
 
-impl Contact {
-    /// Creates the contact of a broker that has no session yet.
+impl SessionLease {
+    /// Creates the lease of a broker that has no session yet.
     pub(super) fn new(session_timeout_ms: u64) -> Self {
         // Isolation takes two sessions, because a busy machine delays heartbeats without harm.
         let timeout_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
         let session_ms = session_timeout_ms - confirmation_age_ms_max(session_timeout_ms);
         let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
         Self {
-            requested_ms: AtomicI64::new(NEVER),
-            ever: AtomicBool::new(false),
+            sent_ms: AtomicI64::new(NEVER),
+            ever_confirmed: AtomicBool::new(false),
             timeout_ms,
             session_ms,
             own_reduction_ms: own_session_reduction_ms(session_timeout_ms).cast_signed(),
         }
     }
 
-    /// Records the response to a heartbeat that was sent at `requested_ms`, on the monotonic clock.
-    pub(super) fn note_heartbeat(&self, requested_ms: i64, fenced: bool) {
-        self.ever.fetch_or(!fenced, Ordering::AcqRel);
+    /// Records the response to a heartbeat that was sent at `sent_ms`, on the monotonic clock.
+    pub(super) fn note_heartbeat(&self, sent_ms: i64, fenced: bool) {
+        self.ever_confirmed.fetch_or(!fenced, Ordering::AcqRel);
         if fenced {
-            self.requested_ms.store(NEVER, Ordering::Release);
+            self.sent_ms.store(NEVER, Ordering::Release);
         } else {
-            self.requested_ms.fetch_max(requested_ms, Ordering::AcqRel);
+            self.sent_ms.fetch_max(sent_ms, Ordering::AcqRel);
         }
     }
 
-    /// The time from which a session counts that this node granted itself at `requested_ms`.
-    pub(super) fn own_session_start(&self, requested_ms: i64) -> i64 {
-        requested_ms - self.own_reduction_ms
+    /// The start of a session that this node, as the controller, granted itself at `sent_ms`.
+    pub(super) fn own_session_start(&self, sent_ms: i64) -> i64 {
+        sent_ms - self.own_reduction_ms
     }
 
     /// Whether the controller has unfenced this process at any time.
-    pub(super) fn was_ever_made(&self) -> bool {
-        self.ever.load(Ordering::Acquire)
+    pub(super) fn was_ever_confirmed(&self) -> bool {
+        self.ever_confirmed.load(Ordering::Acquire)
     }
 
     /// Whether others may have taken over what this node leads.
@@ -77,13 +78,13 @@ impl Contact {
 
     /// Whether the session may have ended already. This is stricter than [`Self::is_lost`], for
     /// responses that must not be stale.
-    pub(super) fn may_be_over(&self, now_ms: i64) -> bool {
+    pub(super) fn may_have_expired(&self, now_ms: i64) -> bool {
         self.is_older(self.session_ms, now_ms)
     }
 
     fn is_older(&self, span_ms: i64, now_ms: i64) -> bool {
-        let requested_ms = self.requested_ms.load(Ordering::Acquire);
-        requested_ms == NEVER || now_ms.saturating_sub(requested_ms) > span_ms
+        let sent_ms = self.sent_ms.load(Ordering::Acquire);
+        sent_ms == NEVER || now_ms.saturating_sub(sent_ms) > span_ms
     }
 }
 
@@ -93,11 +94,11 @@ mod tests {
 
     #[test]
     fn contact_is_lost_with_time_and_by_fencing_and_comes_back() {
-        let contact = Contact::new(1_000);
+        let contact = SessionLease::new(1_000);
         assert!(contact.is_lost(0), "nothing was heard yet");
         contact.note_heartbeat(5_000, false);
-        assert!(!contact.may_be_over(5_900));
-        assert!(contact.may_be_over(5_901));
+        assert!(!contact.may_have_expired(5_900));
+        assert!(contact.may_have_expired(5_901));
         assert!(!contact.is_lost(7_000));
         assert!(contact.is_lost(7_001));
         contact.note_heartbeat(6_500, false);
@@ -109,6 +110,6 @@ mod tests {
         contact.note_heartbeat(9_000, false);
         assert!(!contact.is_lost(9_000));
         contact.note_heartbeat(contact.own_session_start(10_000), false);
-        assert!(contact.may_be_over(10_000 + 1_000 - own_session_reduction_ms(1_000) as i64));
+        assert!(contact.may_have_expired(10_000 + 1_000 - own_session_reduction_ms(1_000) as i64));
     }
 }

@@ -23,7 +23,7 @@ pub enum Error {
     /// Too many proposals are pending. The command was not accepted, and may be retried.
     #[error("too many metadata changes are waiting; try again")]
     Overloaded,
-    /// The command is larger than an entry may be. It was not taken; split it.
+    /// The command is larger than an entry may be. It was not accepted; split it.
     #[error("the metadata change takes {bytes} bytes; at most {bytes_max} fit into one")]
     TooLarge {
         /// The size of the encoded command.

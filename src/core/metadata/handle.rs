@@ -15,7 +15,7 @@ pub use migration::{Migration, query_version};
 pub use rebalance::RebalanceClient;
 pub use start::{start, start_node};
 
-use super::contact::Contact;
+use super::contact::SessionLease;
 use super::controller::proposer::{self, Proposer};
 use super::image::Image;
 use super::publisher::Subscription;
@@ -55,7 +55,7 @@ struct Inner {
     voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
     contacts: Arc<raft::Contacts>,
-    contact: Contact,
+    lease: SessionLease,
     suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
     /// The running Raft member, until the shutdown takes it.
@@ -124,7 +124,7 @@ impl Handle {
     /// one, so that [`Self::image`] shows it.
     ///
     /// # Errors
-    /// See [`Error`]: the command has certainly not been applied, or its fate is unknown.
+    /// See [`Error`]: the command has certainly not been applied, or its outcome is unknown.
     /// Refusals of single items are part of the response.
     pub async fn propose(&self, command: Command) -> Result<Response, Error> {
         self.propose_within(command, Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS)).await
@@ -178,7 +178,8 @@ impl Handle {
         self.0.proposer.publisher.set_taken_up(applied_count);
     }
 
-    /// If this node's partitions are behind its image, when their current step towards it began.
+    /// If this node's partitions are behind its image, returns when the current reconciliation step
+    /// began.
     pub fn partitions_behind_since(&self) -> Option<Instant> {
         self.0.proposer.publisher.behind_since()
     }
@@ -191,7 +192,7 @@ impl Handle {
     /// Waits until another node's replicas reflect `applied_count` entries. Returns false if that
     /// node does not confirm it in time.
     pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {
-        self.0.channel.query_taken_up(node, applied_count, within).await
+        self.0.channel.query_reconciled(node, applied_count, within).await
     }
 
     /// The status of the group, as this node's member sees it.
@@ -228,12 +229,12 @@ impl Handle {
         self.0.voter.configure_cold_start(setting);
     }
 
-    /// The nodes that this voter wants to hear before it stands for election after a cold start.
+    /// The nodes that this voter waits for before it stands for election after a cold start.
     pub fn awaited(&self) -> Vec<NodeId> {
         self.0.voter.awaited()
     }
 
-    /// The voters that this one last found with another history.
+    /// The voters whose history conflicted with this node's at the last poll.
     pub fn conflicting(&self) -> Vec<NodeId> {
         self.0.voter.conflicting()
     }
@@ -266,8 +267,8 @@ impl Handle {
         self.image()
     }
 
-    /// Whether this node's state equals the controller's after the same entries. `None` when that
-    /// cannot be told now.
+    /// Whether this node's state equals the controller's after the same entries. Returns `None` if
+    /// the two cannot be compared now.
     pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
@@ -275,7 +276,7 @@ impl Handle {
         let ControlResponse::Digest { applied_count, digest } = response else { return None };
         self.0.channel.wait_applied(applied_count, Instant::now() + within).await.ok()?;
         let image =
-            [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
+            [before, self.image()].into_iter().find(|candidate| candidate.applied_count() == applied_count)?;
         Some(image.digest().await.ok()? == digest)
     }
 
@@ -285,7 +286,7 @@ impl Handle {
     /// See [`Error`]; the next heartbeat comes anyway.
     pub async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<BrokerHeartbeatResponse, Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        let requested_ms = self.0.clock.elapsed_ms();
+        let sent_ms = self.0.clock.elapsed_ms();
         let proposer = &self.0.proposer;
         let is_local_call = proposer.controller() == Some(proposer.node_id);
         let leaving = heartbeat.wants_shutdown;
@@ -304,12 +305,12 @@ impl Handle {
                         && !leaving
                         && self.image().state().is_active(proposer.node_id);
                 // It may have become the controller during the call.
-                let is_own = is_local_call || proposer.controller() == Some(proposer.node_id);
-                let start_ms = match is_own && self.0.voter.has_other_voters() {
-                    true => self.0.contact.own_session_start(requested_ms),
-                    false => requested_ms,
+                let is_controller = is_local_call || proposer.controller() == Some(proposer.node_id);
+                let start_ms = match is_controller && self.0.voter.has_other_voters() {
+                    true => self.0.lease.own_session_start(sent_ms),
+                    false => sent_ms,
                 };
-                self.0.contact.note_heartbeat(start_ms, fenced || stale);
+                self.0.lease.note_heartbeat(start_ms, fenced || stale);
                 Ok(response)
             }
             other => Err(unexpected_response(&other)),
@@ -323,8 +324,8 @@ impl Handle {
         self.0.suspects.of(self.0.clock.monotonic_ms())
     }
 
-    /// Waits until more than so many entries are applied; false when that takes longer than
-    /// `within`.
+    /// Waits until more than `applied_count` entries are applied. Returns false if that takes
+    /// longer than `within`.
     pub async fn wait_beyond(&self, applied_count: u64, within: Duration) -> bool {
         let applied = self.0.proposer.publisher.wait_applied(applied_count + 1);
         tokio::time::timeout(within, applied).await.is_ok()
@@ -334,13 +335,13 @@ impl Handle {
     /// partitions by now. The node must then not name itself as their leader to clients.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.0.contact.is_lost(self.0.clock.elapsed_ms())
+        self.0.lease.is_lost(self.0.clock.elapsed_ms())
     }
 
     /// Whether this process has caught up once. Until then its metadata may be older than what an
     /// earlier process showed to clients.
     pub fn has_caught_up(&self) -> bool {
-        self.0.contact.was_ever_made()
+        self.0.lease.was_ever_confirmed()
     }
 
     /// Whether the controller may have fenced this node, because it has not confirmed it for nearly
@@ -348,7 +349,7 @@ impl Handle {
     /// stale.
     #[must_use]
     pub fn may_be_fenced(&self) -> bool {
-        self.0.contact.may_be_over(self.0.clock.elapsed_ms())
+        self.0.lease.may_have_expired(self.0.clock.elapsed_ms())
     }
 
     /// Registers a broker with the controller, which refuses a second process with the id of one
@@ -365,7 +366,7 @@ impl Handle {
         let deadline = Instant::now() + within;
         match self.0.channel.send_request(ControlCall::Register(registration), within).await? {
             ControlResponse::Registered { outcome: Err(refusal), applied_count } => {
-                // A removed node may get no more entries, and must still hear the refusal.
+                // A removed node may get no more entries, and must still return the refusal.
                 let notice = Duration::from_millis(crate::limits::quorum::REMOVAL_NOTICE_MS_MAX);
                 let _ = self.0.channel.wait_applied(applied_count, Instant::now() + notice).await;
                 Ok(Err(refusal))
@@ -392,12 +393,12 @@ impl Handle {
     }
 
     /// Whether this node belongs to the group: its log, which is durable, names it as voter or
-    /// learner. A joiner becomes one when the controller has reached it; from then on its
-    /// directory must not be begun anew ([`super::StartAs::Member`]).
+    /// learner. A joiner becomes a member when the controller has reached it; from then on its
+    /// directory must not be initialised again ([`super::StartAs::Member`]).
     #[must_use]
     pub fn is_member(&self) -> bool {
-        let me = raft::raft_id(self.0.proposer.node_id);
-        self.0.proposer.raft.membership().get_node(&me).is_some()
+        let local_id = raft::raft_id(self.0.proposer.node_id);
+        self.0.proposer.raft.membership().get_node(&local_id).is_some()
     }
 
     /// Waits until [`Self::is_member`].
@@ -412,8 +413,8 @@ impl Handle {
             }
             Ok(())
         };
-        let late = || Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
-        tokio::time::timeout(within, member).await.map_err(|_| late())?
+        let timed_out = || Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
+        tokio::time::timeout(within, member).await.map_err(|_| timed_out())?
     }
 
     /// Makes a snapshot now, rather than when the log has grown; returns once it has begun.
@@ -509,8 +510,8 @@ impl Handle {
         };
         let membership = self.0.proposer.raft.membership();
         let lost = membership.voter_ids().filter(is_lost);
-        let all = membership.voter_ids();
-        self.0.voter.set_cut_off(2 * lost.count() > all.count());
+        let voters = membership.voter_ids();
+        self.0.voter.set_cut_off(2 * lost.count() > voters.count());
         self.0.contacts.set_links(links);
     }
 

@@ -41,7 +41,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// An image of no entries at all.
+    /// The image before any entry is applied.
     #[must_use]
     pub fn empty(cluster_id: ClusterId) -> Self {
         Self::of(cluster_id, State::default(), 0, None)
@@ -151,7 +151,7 @@ impl Image {
         self.broker(id).is_some() && self.departed.get(&id).is_some_and(|at| at.elapsed() < span)
     }
 
-    /// Notes who became fenced on the way from `before` to this image, and who came back.
+    /// Records which brokers became fenced between `before` and this image, and which returned.
     pub fn note_departures(&mut self, before: &Self, brokers: &BTreeSet<NodeId>) {
         for id in brokers {
             if before.is_alive(*id) && !self.is_alive(*id) {
@@ -198,8 +198,8 @@ impl Image {
         self.state.insync_replicas_min(&topic.name, partition)
     }
 
-    /// Reads [`Self::config_layers`] with the defaults that apply: where the nodes differ on what
-    /// to delete, those that keep more.
+    /// Calls `read` with the effective config layers. Where the nodes' defaults for retention and
+    /// cleanup differ, the ones that keep more records apply.
     pub fn in_force<T>(
         &self,
         topic: Option<&Topic>,
@@ -212,8 +212,8 @@ impl Image {
         read(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
     }
 
-    /// The values that count for a topic on a node. Where the nodes' defaults for retention and
-    /// cleanup differ, those that keep more count.
+    /// The effective config of a topic on a node. Where the nodes' defaults for retention and
+    /// cleanup differ, the ones that keep more records apply.
     #[must_use]
     pub fn topic_config(
         &self,
@@ -222,7 +222,8 @@ impl Image {
         statics: &StaticConfigs,
     ) -> TopicConfig {
         let mut config = self.in_force(Some(topic), node_id, statics, TopicConfig::effective);
-        // Retention is off for such a copy, because it may be the only one if its source is lost.
+        // Retention is off for such a mirrored topic, because it may be the only copy if its source
+        // is lost.
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
@@ -242,7 +243,7 @@ impl Image {
                 || Mutant::ProtectedCopyFollows.is_active())
     }
 
-    /// The times that do not count towards the retention of a partition's records.
+    /// The periods that do not count towards the retention of a partition's records.
     pub fn retention_pauses(&self, topic: &Topic, index: PartitionIndex) -> PartitionPauses {
         let own = self.state.configs(&ConfigResource::Topic(topic.name.clone()));
         let own = own.filter(|_| !Mutant::PausesIgnored.is_active());
@@ -264,8 +265,8 @@ impl Image {
         tier::uses_bucket(&self.state, &topic.name)
     }
 
-    /// The node that writes the catalog and removes deleted topics: the controller, unless it is cut
-    /// off from the bucket.
+    /// The node that writes the catalog and removes deleted topics: the controller, unless it is
+    /// cut off from the bucket.
     pub fn bucket_keeper(&self) -> Option<NodeId> {
         let controller = self.controller?;
         let others = self.brokers().map(|broker| broker.id);
@@ -311,7 +312,7 @@ impl Image {
             .unwrap_or_else(|| ACL_GROUPS_ENABLE.default())
     }
 
-    /// The rules by which `node` decides requests.
+    /// The access rules that `node` enforces.
     pub fn enforced(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> Enforced<'_> {
         let rules = &**self.state.access();
         let applies_groups = rules.acls().has_groups() && self.applies_groups(node, settings);

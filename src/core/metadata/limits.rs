@@ -37,7 +37,7 @@ pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 pub const METADATA_SUSPICION_MS: i64 = 250;
 
 /// Milliseconds between two checks of whether a quorum still responds to the controller.
-pub const METADATA_QUORUM_LOOK_MS: u64 = 250;
+pub const METADATA_QUORUM_CHECK_MS: u64 = 250;
 
 /// Milliseconds between two tries of a metadata write that found the disk full.
 pub const METADATA_DISK_FULL_RETRY_MS: u64 = 200;
@@ -54,8 +54,8 @@ pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
 /// Bytes of the largest snapshot.
 pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The shortest election timeout, in milliseconds. A follower stands after its leader has been
-/// silent for the lease plus this time.
+/// The shortest election timeout, in milliseconds. A follower starts an election after its leader
+/// has been silent for the lease plus this time.
 pub const RAFT_ELECTION_MS_MIN: u64 = 200;
 
 /// How long one append between members may take, in milliseconds. It allows for the largest entry
@@ -84,7 +84,7 @@ pub const CONTROLLER_QUEUE_MAX: usize = 4_096;
 /// How long one change of the membership may take, in milliseconds.
 pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 10_000;
 
-/// How long the start waits for the metadata group to take this node in.
+/// How long the start waits for the metadata group to admit or register this node, in milliseconds.
 pub const REGISTRATION_MS_MAX: u64 = 60_000;
 
 /// How far two nodes' clocks may differ before the controller warns, in milliseconds.

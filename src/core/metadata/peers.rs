@@ -114,7 +114,7 @@ pub struct NoPeers;
 
 impl Peers for NoPeers {
     fn raft(&self, _: NodeId, address: &str, _: RaftCall, _: Duration) -> ResponseFuture {
-        nobody(address)
+        fail_unreachable(address)
     }
 
     fn connect(
@@ -123,11 +123,11 @@ impl Peers for NoPeers {
         address: &str,
         _: Duration,
     ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
-        nobody(address)
+        fail_unreachable(address)
     }
 
     fn control(&self, _: NodeId, address: &str, _: Payload, _: Duration) -> ResponseFuture {
-        nobody(address)
+        fail_unreachable(address)
     }
 
     fn probe(&self, _: &str) -> BoxFuture<'static, Alive> {
@@ -139,7 +139,7 @@ impl Peers for NoPeers {
     }
 }
 
-fn nobody<T>(address: &str) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
+fn fail_unreachable<T>(address: &str) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
     let reason = "this node was started without a way to others".to_owned();
     let error = purlin_rpc::Error::Unreachable { address: address.to_owned(), reason };
     Box::pin(async { Err(error) })

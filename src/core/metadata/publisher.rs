@@ -17,28 +17,29 @@ use tokio::time::Instant;
 pub(super) struct Publisher {
     /// Every request reads the image, so it has a lock of its own.
     image: RwLock<Arc<Image>>,
-    readers: Mutex<Readers>,
+    subscribers: Mutex<Subscribers>,
     /// The number of entries that are applied in the image.
     applied: watch::Sender<u64>,
-    /// That number as of the last entry that changed anything.
+    /// The applied count as of the last entry that changed the state.
     changed: AtomicU64,
     /// The number of entries that this node's replicas reflect.
-    taken_up: watch::Sender<u64>,
-    /// When the partitions last fell behind the image, or finished a step towards it.
+    reconciled: watch::Sender<u64>,
+    /// When the partitions last fell behind the image, or finished a reconciliation step.
     step_began: Mutex<Instant>,
     /// The entry count that includes the last change of ACLs or users in the log at startup.
-    access_logged: AtomicU64,
+    last_access_change_count: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Readers {
+struct Subscribers {
     closed: bool,
-    mailboxes: Vec<Weak<Mailbox>>,
+    slots: Vec<Weak<PendingDelta>>,
 }
 
+/// The changes that one subscriber has not taken yet.
 #[derive(Debug)]
-struct Mailbox {
-    /// What changed since the last take.
+struct PendingDelta {
+    /// What changed since the subscriber last took an image.
     pending: Mutex<Option<Delta>>,
     notify: Notify,
 }
@@ -47,12 +48,12 @@ impl Publisher {
     pub(super) fn new(cluster_id: ClusterId) -> Arc<Self> {
         Arc::new(Self {
             image: RwLock::new(Arc::new(Image::empty(cluster_id))),
-            readers: Mutex::default(),
+            subscribers: Mutex::default(),
             applied: watch::Sender::new(0),
             changed: AtomicU64::new(0),
-            taken_up: watch::Sender::new(0),
+            reconciled: watch::Sender::new(0),
             step_began: Mutex::new(Instant::now()),
-            access_logged: AtomicU64::new(0),
+            last_access_change_count: AtomicU64::new(0),
         })
     }
 
@@ -60,13 +61,14 @@ impl Publisher {
         Arc::clone(&self.image.read())
     }
 
-    pub(super) fn set_access_logged(&self, count: u64) {
-        self.access_logged.store(count, Ordering::Release);
+    pub(super) fn set_last_access_change_count(&self, count: u64) {
+        self.last_access_change_count.store(count, Ordering::Release);
     }
 
-    /// Whether the image has every change of ACLs and users that an earlier process can have applied.
+    /// Whether the image has every change of ACLs and users that an earlier process can have
+    /// applied.
     pub(super) fn has_applied_access(&self) -> bool {
-        self.image().applied_count() >= self.access_logged.load(Ordering::Acquire)
+        self.image().applied_count() >= self.last_access_change_count.load(Ordering::Acquire)
     }
 
     /// Publishes a newly applied state.
@@ -91,16 +93,17 @@ impl Publisher {
     /// Records that this node's replicas reflect the image with `applied_count` entries.
     pub(super) fn set_taken_up(&self, applied_count: u64) {
         *self.step_began.lock() = Instant::now();
-        self.taken_up.send_if_modified(|taken_up| {
-            let grows = *taken_up < applied_count;
-            *taken_up = applied_count.max(*taken_up);
+        self.reconciled.send_if_modified(|reconciled| {
+            let grows = *reconciled < applied_count;
+            *reconciled = applied_count.max(*reconciled);
             grows
         });
     }
 
-    /// If the node's partitions are behind the image, when their current step towards it began.
+    /// If the node's partitions are behind the image, returns when the current reconciliation step
+    /// began.
     pub(super) fn behind_since(&self) -> Option<Instant> {
-        let is_behind = *self.taken_up.borrow() < self.changed.load(Ordering::Acquire);
+        let is_behind = *self.reconciled.borrow() < self.changed.load(Ordering::Acquire);
         is_behind.then(|| *self.step_began.lock())
     }
 
@@ -110,7 +113,7 @@ impl Publisher {
         // The node does not reconcile entries that change nothing, so wait only for the last
         // change.
         let changed = self.changed.load(Ordering::Acquire);
-        let _ = self.taken_up.subscribe().wait_for(|taken_up| *taken_up >= changed).await;
+        let _ = self.reconciled.subscribe().wait_for(|reconciled| *reconciled >= changed).await;
     }
 
     /// Waits until `applied_count` entries are applied. There is no timeout.
@@ -127,52 +130,52 @@ impl Publisher {
         }
     }
 
-    /// The one place that changes the image, so that images and deltas stay in step: readers are
-    /// locked throughout.
+    /// The one place that changes the image, so that images and deltas stay in step: the
+    /// subscribers are locked throughout.
     fn change(&self, delta: Delta, change: impl FnOnce(&mut Image)) {
-        let mut readers = self.readers.lock();
+        let mut subscribers = self.subscribers.lock();
         let mut next = Image::clone(&self.image());
         change(&mut next);
         *self.image.write() = Arc::new(next);
         if delta.is_empty() {
             return;
         }
-        readers.mailboxes.retain(|mailbox| {
-            let Some(mailbox) = mailbox.upgrade() else { return false };
-            mailbox.pending.lock().get_or_insert_default().merge(delta.clone());
-            mailbox.notify.notify_one();
+        subscribers.slots.retain(|slot| {
+            let Some(slot) = slot.upgrade() else { return false };
+            slot.pending.lock().get_or_insert_default().merge(delta.clone());
+            slot.notify.notify_one();
             true
         });
     }
 
     /// Tells every subscriber that nothing more will come.
     pub(super) fn close(&self) {
-        let mut readers = self.readers.lock();
-        readers.closed = true;
-        for mailbox in readers.mailboxes.drain(..).filter_map(|mailbox| mailbox.upgrade()) {
-            mailbox.notify.notify_one();
+        let mut subscribers = self.subscribers.lock();
+        subscribers.closed = true;
+        for slot in subscribers.slots.drain(..).filter_map(|slot| slot.upgrade()) {
+            slot.notify.notify_one();
         }
     }
 
     pub(super) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let mut readers = self.readers.lock();
+        let mut subscribers = self.subscribers.lock();
         let everything = Delta::everything(self.image().state());
-        let mailbox =
-            Arc::new(Mailbox { pending: Mutex::new(Some(everything)), notify: Notify::new() });
-        if !readers.closed {
-            readers.mailboxes.push(Arc::downgrade(&mailbox));
+        let slot =
+            Arc::new(PendingDelta { pending: Mutex::new(Some(everything)), notify: Notify::new() });
+        if !subscribers.closed {
+            subscribers.slots.push(Arc::downgrade(&slot));
         }
-        drop(readers);
-        Subscription { publisher: Arc::clone(self), mailbox }
+        drop(subscribers);
+        Subscription { publisher: Arc::clone(self), slot }
     }
 }
 
-/// Images as they come, with what changed since the last one taken. A reader that is slow gets
-/// several changes merged into one delta, and misses nothing.
+/// Yields each new image, with what changed since the previous one. A slow subscriber gets several
+/// changes merged into one delta, and misses nothing.
 #[derive(Debug)]
 pub struct Subscription {
     publisher: Arc<Publisher>,
-    mailbox: Arc<Mailbox>,
+    slot: Arc<PendingDelta>,
 }
 
 impl Subscription {
@@ -183,18 +186,18 @@ impl Subscription {
             if let Some(change) = self.take() {
                 return Some(change);
             }
-            if self.publisher.readers.lock().closed {
+            if self.publisher.subscribers.lock().closed {
                 return self.take();
             }
             // A notification that came before is kept by `notify_one`.
-            self.mailbox.notify.notified().await;
+            self.slot.notify.notified().await;
         }
     }
 
     /// The image and the delta that belong together.
     fn take(&self) -> Option<(Arc<Image>, Delta)> {
-        let _in_step = self.publisher.readers.lock();
-        let delta = self.mailbox.pending.lock().take()?;
+        let _subscribers_guard = self.publisher.subscribers.lock();
+        let delta = self.slot.pending.lock().take()?;
         Some((self.publisher.image(), delta))
     }
 }

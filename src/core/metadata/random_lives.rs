@@ -9,7 +9,7 @@ use crate::state::configs;
 use crate::state::configs::{ConfigResource, SharedConfig};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::version::MetadataVersion;
-use purlin_base::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
+use purlin_base::types::{NodeId, PartitionEpoch, PartitionId, PartitionIndex, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -20,7 +20,7 @@ struct Life {
     rng: Seeded,
     log: Vec<(u64, Command, Response)>,
     /// Per partition, who holds everything that was committed.
-    whole: BTreeMap<(TopicId, PartitionIndex), BTreeSet<NodeId>>,
+    whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     incarnation: u8,
 }
 
@@ -99,7 +99,7 @@ impl Life {
             Command::ReplicasFailed(failed) => Some(failed.node_id),
             _ => None,
         };
-        self.whole.retain(|(topic, _), _| after.topic_by_id(*topic).is_some());
+        self.whole.retain(|id, _| after.topic_by_id(id.topic_id).is_some());
         for topic in after.topics() {
             let caching = SharedConfig::of(
                 after.configs(&ConfigResource::Topic(topic.name.clone())),
@@ -108,7 +108,7 @@ impl Life {
             .write_caching;
             for (index, p) in topic.partitions() {
                 let old = before.topic_by_id(topic.id).and_then(|topic| topic.partition(index));
-                let whole = self.whole.entry((topic.id, index)).or_default();
+                let whole = self.whole.entry(PartitionId::new(topic.id, index)).or_default();
                 if caching {
                     unclean.map(|id| whole.remove(&id));
                 }
@@ -153,7 +153,7 @@ impl Life {
                 // A leader commits nothing without the replicas that its ISR retains.
                 if enough && p.elr.is_empty() && p.leader.is_some() && self.rng.chance(50) {
                     let isr = p.isr.iter().copied().collect();
-                    self.whole.insert((topic.id, index), isr);
+                    self.whole.insert(PartitionId::new(topic.id, index), isr);
                 }
             }
         }
@@ -313,7 +313,7 @@ impl Life {
         let at = usize::try_from(self.rng.below(p.replicas.len() as u64)).expect("small");
         let node_id = p.replicas[at];
         let broker_epoch = self.script.epoch(node_id.0);
-        let partitions = vec![(topic, index)];
+        let partitions = vec![PartitionId::new(topic, index)];
         Command::ReplicasFailed(ReplicasFailed { node_id, broker_epoch, partitions, usable: false })
     }
 

@@ -1,8 +1,8 @@
 //! Answers "can I stop these nodes?" from metadata that is known to be current.
 //!
 //! A controller that has lost its majority goes on describing the quorum, and a node that has just
-//! died is still in its ISRs. So each check begins with a roll call: only those members count that
-//! the controller hears from after the question was asked.
+//! died is still in its ISRs. So each check first confirms which members are alive: a member counts
+//! only if it responds to the controller after the check began.
 
 use super::state::State;
 use super::state::stop_cost::{Roster, Stop, StopCheckRequest, StopCheckResponse};
@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long members get to respond to the controller.
-const ROLL_CALL_MAX: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(30);
-/// The time limit of a roll call, which is below the five seconds after which a client asks another
-/// node.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(30);
+/// The time limit of that confirmation, which is below the five seconds after which a client asks
+/// another node.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
@@ -34,7 +34,8 @@ pub struct Description {
     pub applied_count: u64,
     /// The members that vote.
     pub voters: Vec<NodeId>,
-    /// When it last heard from each member, by its own clock. Its own entry is the present.
+    /// When it last heard from each member, by its own clock. The controller's own entry is its
+    /// current time.
     pub heard_at_ms: BTreeMap<NodeId, i64>,
 }
 
@@ -52,7 +53,8 @@ impl Description {
         }
     }
 
-    /// The members that were heard since `first`, if the same controller has heard a majority.
+    /// The members that responded since `first`, if the controller is the same and they include a
+    /// majority of the voters.
     fn responded_since(&self, first: &Self) -> Option<Vec<NodeId>> {
         let began_ms = *first.heard_at_ms.get(&first.leader)?;
         let responders = self.heard_at_ms.iter().filter(|(_, at_ms)| **at_ms >= began_ms);
@@ -63,7 +65,7 @@ impl Description {
     }
 }
 
-/// The outcome of a roll call.
+/// The members that responded to the controller after the check began.
 #[derive(Debug)]
 pub struct RollCall {
     /// The last description.
@@ -73,24 +75,24 @@ pub struct RollCall {
 }
 
 impl RollCall {
-    /// Has the quorum described until a majority and all `expected` nodes have responded, or the time
-    /// is up. Returns `None` without a majority.
+    /// Calls `describe` repeatedly until a majority and all `expected` nodes have responded, or the
+    /// time is up. Returns `None` without a majority.
     pub async fn take<F: Future<Output = Option<Description>>>(
         expected: &[NodeId],
         describe: impl Fn() -> F,
     ) -> Option<Self> {
         let call = async move {
             let first = describe().await?;
-            let deadline = Instant::now() + ROLL_CALL_MAX;
+            let deadline = Instant::now() + RESPONSE_WAIT_MAX;
             loop {
                 let quorum = describe().await?;
                 let responded = quorum.responded_since(&first);
-                let is_whole =
+                let all_responded =
                     |responders: &Vec<NodeId>| expected.iter().all(|id| responders.contains(id));
-                if responded.as_ref().is_some_and(is_whole) || Instant::now() >= deadline {
+                if responded.as_ref().is_some_and(all_responded) || Instant::now() >= deadline {
                     return Some(Self { quorum, responded: responded? });
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(CONFIRMATION_MAX, call).await.ok().flatten()
@@ -102,7 +104,8 @@ fn active_nodes(state: &State) -> Vec<NodeId> {
 }
 
 impl Handle {
-    /// What stopping some nodes would cost. It takes about one Raft heartbeat, and four seconds at most.
+    /// What stopping some nodes would cost. It takes about one Raft heartbeat, and four seconds at
+    /// most.
     pub fn stop_check(&self, request: StopCheckRequest) -> BoxFuture<'_, StopCheckResponse> {
         Box::pin(async move {
             let expected = active_nodes(self.image().state());

@@ -20,12 +20,12 @@ pub(super) fn pack<T: Serialize>(value: &T) -> Payload {
 /// The value in a payload.
 pub(super) fn unpack<T: DeserializeOwned>(payload: &Payload) -> Result<T, Error> {
     payload.decode::<()>()?;
-    let whole;
+    let joined;
     let bytes: &[u8] = match payload.raw() {
-        [one] => one,
+        [single] => single,
         parts => {
-            whole = parts.concat();
-            &whole
+            joined = parts.concat();
+            &joined
         }
     };
     codec::decode(VERSION, bytes).map_err(|error| match error {

@@ -24,21 +24,22 @@ impl ControllerChannel {
         Self { client, voter, calls: Semaphore::new(METADATA_PROPOSALS_MAX) }
     }
 
-    /// Sends the only call that a diverged node may make. Returns whether the controller took it.
+    /// Sends the only call that a diverged node may make. Returns whether the controller accepted
+    /// it.
     pub(super) async fn send_divergence(&self, within: Duration) -> bool {
         let call = ControlCall::Diverged(self.client.proposer.node_id);
         self.client.send_request(call, within).await.is_ok()
     }
 
     /// Whether another node confirms in time that its replicas reflect `applied_count` entries.
-    pub(super) async fn query_taken_up(
+    pub(super) async fn query_reconciled(
         &self,
         node: NodeId,
         applied_count: u64,
         within: Duration,
     ) -> bool {
         let Ok(_permit) = self.calls.try_acquire() else { return false };
-        self.client.query_taken_up(node, applied_count, within).await
+        self.client.query_reconciled(node, applied_count, within).await
     }
 
     /// Makes a call that proposes an entry, and waits until the entry is applied here.
@@ -67,13 +68,13 @@ impl ControllerChannel {
         }
         // Heartbeats need no permit: they come one at a time, and a backlog must not get the node
         // fenced.
-        let counts = !matches!(call, ControlCall::Heartbeat(_));
-        let permit = counts.then(|| self.calls.try_acquire()).transpose();
+        let needs_permit = !matches!(call, ControlCall::Heartbeat(_));
+        let permit = needs_permit.then(|| self.calls.try_acquire()).transpose();
         let _permit = permit.map_err(|_| Error::Overloaded)?;
         self.client.send_request(call, within).await
     }
 
-    /// Waits until so many entries are applied here.
+    /// Waits until `applied_count` entries are applied here.
     pub(super) async fn wait_applied(
         &self,
         applied_count: u64,

@@ -50,7 +50,8 @@ impl Handle {
 }
 
 impl<'a> HandoverClient<'a> {
-    /// Has the controller move partitions that this stopping node leads. The metadata shows the result.
+    /// Has the controller move partitions that this stopping node leads. The metadata shows the
+    /// result.
     pub fn pass_on(self, transfers: Vec<Transfer>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Err(error) = self.channel.commit(ControlCall::PassOn(transfers), CALL_MAX).await
@@ -61,15 +62,16 @@ impl<'a> HandoverClient<'a> {
         })
     }
 
-    /// As [`Handle::wait_taken_up`], for the many writes that wait for one successor: they share a call.
+    /// As [`Handle::wait_taken_up`], for the many writes that wait for one successor: they share a
+    /// call.
     pub fn wait_for_successor(self, node: NodeId, applied_count: u64) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let known = self.proposer.handovers.taken_up_by(node);
-            let mut known = known.lock().await;
-            if *known < applied_count
-                && self.channel.query_taken_up(node, applied_count, CALL_WAIT).await
+            let confirmed_count = self.proposer.handovers.reconciled_count_of(node);
+            let mut confirmed_count = confirmed_count.lock().await;
+            if *confirmed_count < applied_count
+                && self.channel.query_reconciled(node, applied_count, CALL_WAIT).await
             {
-                *known = applied_count;
+                *confirmed_count = applied_count;
             }
         })
     }

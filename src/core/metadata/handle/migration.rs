@@ -1,11 +1,11 @@
 //! This member's part in migrating an older release's metadata (decision 013), and the query for an
 //! older cluster's version.
 //!
-//! Invariant: a paused member votes and replicates, but is no controller and proposes nothing except
-//! the migration's entry.
+//! Invariant: a paused member votes and replicates, but is no controller and proposes nothing
+//! except the migration's entry.
 
 use super::Handle;
-use crate::controller::proposer::{Proposer, Urgency};
+use crate::controller::proposer::{Proposer, HandoverMode};
 use crate::controller::{ControlCall, ControlResponse, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::state::handover::ApprovedTransfers;
@@ -48,7 +48,7 @@ impl Handle {
     /// [`Error::Timeout`], and [`Error::Failed`] when the group does not work any more.
     pub async fn take_snapshot(&self) -> Result<(), Error> {
         let last = self.image().applied_count().checked_sub(1);
-        let taking = async {
+        let snapshot_taken = async {
             // A trigger is ignored while an earlier snapshot is being built.
             while self.status().snapshot_index < last {
                 self.trigger_snapshot().await?;
@@ -57,7 +57,7 @@ impl Handle {
             Ok::<(), Error>(())
         };
         let within = Duration::from_millis(SNAPSHOT_MS_MAX);
-        timeout(within, taking).await.map_err(|_| Error::Timeout(SNAPSHOT_MS_MAX))?
+        timeout(within, snapshot_taken).await.map_err(|_| Error::Timeout(SNAPSHOT_MS_MAX))?
     }
 }
 
@@ -89,15 +89,16 @@ impl Migration<'_> {
             return Ok(());
         };
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        let urgency = Urgency::Immediate(ApprovedTransfers::default());
+        let urgency = HandoverMode::Immediate(ApprovedTransfers::default());
         self.proposer.commit(entry, urgency, within).await.map(drop)
     }
 }
 
-/// Asks the cluster of a node of release 0.1.4 for its metadata version. `None` if no controller responds.
+/// Asks the cluster of a node of release 0.1.4 for its metadata version. `None` if no controller
+/// responds.
 ///
-/// That release has no call for it, but its controller names the version when it refuses to lower it.
-/// A refusal writes nothing.
+/// That release has no call for it, but its controller names the version when it refuses to lower
+/// it. A refusal writes nothing.
 pub async fn query_version(
     peers: &dyn Peers,
     node: NodeId,

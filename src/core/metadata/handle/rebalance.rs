@@ -1,6 +1,7 @@
-//! The orders and queries with which tools and this node take part in rebalancing and self-healing.
+//! The requests with which tools and this node control and query rebalancing and self-healing.
 //!
-//! An order is a proposal to the controller. A query is served from this node's image.
+//! An `Order` changes the cluster, and is proposed to the controller. A query is served from this
+//! node's image.
 
 use super::Handle;
 use super::channel::ControllerChannel;

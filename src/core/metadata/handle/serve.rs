@@ -56,8 +56,8 @@ impl Handle {
         Box::pin(self.serve_control(call))
     }
 
-    /// Responds to the admission call of a process that has no id yet: any member asks the controller
-    /// on its behalf. Nothing else can be asked for in this way.
+    /// Responds to the admission call of a process that has no id yet: any member asks the
+    /// controller on its behalf. Nothing else can be asked for in this way.
     ///
     /// # Errors
     /// The call was declined, and had no effect.
@@ -69,8 +69,8 @@ impl Handle {
         // Until the founder has admitted itself, a joiner could take its id, so joiners must retry.
         // They must also wait for a migration to end.
         if self.0.proposer.is_paused() || self.image().state().nodes().next().is_none() {
-            let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
-            return Ok(wire::pack(&ControlResponse::failed(&nobody)));
+            let no_controller = Error::NotController { here: self.0.proposer.node_id, controller: None };
+            return Ok(wire::pack(&ControlResponse::failed(&no_controller)));
         }
         let response = match self.admit(admission).await {
             Ok(outcome) => ControlResponse::Admitted(outcome),

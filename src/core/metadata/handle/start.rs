@@ -2,10 +2,10 @@
 
 use super::channel::ControllerChannel;
 use super::{Handle, Inner};
-use crate::contact::Contact;
+use crate::contact::SessionLease;
 use crate::controller::proposer::Proposer;
 use crate::controller::{self, ControllerClient};
-use crate::limits::{METADATA_PROPOSAL_TIMEOUT_MS, METADATA_QUORUM_LOOK_MS};
+use crate::limits::{METADATA_PROPOSAL_TIMEOUT_MS, METADATA_QUORUM_CHECK_MS};
 use crate::publisher::Publisher;
 use crate::raft::{self, Peer, Running};
 use crate::state::State;
@@ -28,8 +28,8 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     start_member(options, Pause::Never).await
 }
 
-/// As [`start`], but the member [is paused](super::Migration::is_paused) if its directory or its state needs a
-/// migration. The future is compiled in this crate instead of the caller's.
+/// As [`start`], but the member [is paused](super::Migration::is_paused) if its directory or its
+/// state needs a migration. The future is compiled in this crate instead of the caller's.
 pub fn start_node(
     options: MetadataOptions,
     is_directory_old: bool,
@@ -80,9 +80,9 @@ async fn start_member(options: MetadataOptions, pause: Pause) -> Result<Handle, 
     }
     let is_paused = pause.applies_to(publisher.image().state());
     let handle = Handle::new(&options, running, publisher, is_paused);
-    follow_controller(&handle.0.proposer);
+    track_controller(&handle.0.proposer);
     handle.0.voter.start(&handle.image()).await;
-    handle.follow_disconnections(&options);
+    handle.watch_disconnections(&options);
     handle.lead_if_alone().await?;
     Ok(handle)
 }
@@ -126,7 +126,7 @@ impl Handle {
             voter: Arc::clone(&running.voter),
             control_service,
             contacts: Arc::clone(&running.contacts),
-            contact: Contact::new(options.controller.session_timeout_ms),
+            lease: SessionLease::new(options.controller.session_timeout_ms),
             suspects: Arc::default(),
             clock: Arc::clone(&options.clock),
             running: Mutex::new(Some(running)),
@@ -135,8 +135,8 @@ impl Handle {
 
     /// Reports each lost connection to the voter and the controller, since the Raft leader or a
     /// broker may have died.
-    fn follow_disconnections(&self, options: &MetadataOptions) {
-        let Some(mut lost) = options.peers.disconnections() else { return };
+    fn watch_disconnections(&self, options: &MetadataOptions) {
+        let Some(mut disconnections) = options.peers.disconnections() else { return };
         let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
         let suspects = Arc::clone(&self.0.suspects);
@@ -149,7 +149,7 @@ impl Handle {
                         Ok(()) => continue,
                         Err(_) => return,
                     },
-                    event = lost.recv() => event,
+                    event = disconnections.recv() => event,
                 };
                 match event {
                     Ok(Disconnected { node, incarnation, .. }) => {
@@ -171,7 +171,7 @@ impl Handle {
     async fn lead_if_alone(&self) -> Result<(), Error> {
         let failed = |error: String| Error::Failed(error);
         let raft = &self.0.proposer.raft;
-        let me = raft::raft_id(self.0.proposer.node_id);
+        let local_id = raft::raft_id(self.0.proposer.node_id);
         // This reads openraft's state directly, because its metrics may predate its start.
         let voters = raft
             .with_raft_state(|state| {
@@ -180,7 +180,7 @@ impl Handle {
             .await
             .map_err(|error| failed(error.to_string()))?;
         // A recovering member may be replaying the time when it was alone.
-        if voters != [me] || self.0.voter.is_recovering() {
+        if voters != [local_id] || self.0.voter.is_recovering() {
             return Ok(());
         }
         // A founder leads already, and ignores this.
@@ -194,7 +194,7 @@ impl Handle {
                     let own_term = |id: &raft::LogId| {
                         id.leader_id.term == metrics.current_term && Some(id.index) >= last
                     };
-                    metrics.current_leader == Some(me)
+                    metrics.current_leader == Some(local_id)
                         && metrics.last_applied.as_ref().is_some_and(own_term)
                 },
                 "leading, and everything applied",
@@ -204,7 +204,7 @@ impl Handle {
         if self.0.proposer.is_paused() {
             return Ok(());
         }
-        // Only `follow_controller` sets the image's controller, so wait until it has.
+        // Only `track_controller` sets the image's controller, so wait until it has.
         let mut changes = self.subscribe();
         let reported = async {
             while self.image().controller() != Some(self.0.proposer.node_id) {
@@ -220,15 +220,15 @@ impl Handle {
 }
 
 /// Keeps the image's controller up to date until the engine ends.
-fn follow_controller(proposer: &Arc<Proposer>) {
+fn track_controller(proposer: &Arc<Proposer>) {
     let mut roles = proposer.raft.role_changes();
     let proposer = Arc::clone(proposer);
     spawn::spawn("metadata-controller", async move {
         loop {
             proposer.publisher.set_controller(proposer.controller());
             // The loop also polls, because openraft signals nothing when a leader loses its quorum.
-            let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
-            if let Ok(Err(_)) = tokio::time::timeout(look_again, roles.changed()).await {
+            let poll_interval = Duration::from_millis(METADATA_QUORUM_CHECK_MS);
+            if let Ok(Err(_)) = tokio::time::timeout(poll_interval, roles.changed()).await {
                 return;
             }
         }

@@ -15,16 +15,16 @@ const APPLY_STALL_MS: u64 = 5_000;
 
 /// The latest heartbeat of each registered broker, for one controller term.
 #[derive(Debug, Default)]
-pub(crate) struct Fitness(BTreeMap<NodeId, Seen>);
+pub(crate) struct Fitness(BTreeMap<NodeId, LastHeartbeat>);
 
 #[derive(Debug)]
-struct Seen {
+struct LastHeartbeat {
     /// The registration, and its applied index.
     position: (BrokerEpoch, u64),
-    /// Since when it has been at this position while the controller was ahead.
+    /// Since when the broker has been at this position while the controller was ahead.
     behind_since_ms: Option<u64>,
     ready: bool,
-    /// For how long it had been behind there, when it sent this heartbeat.
+    /// For how long the broker had been stuck at this position when it sent this heartbeat.
     stalled_ms: u64,
 }
 
@@ -32,8 +32,8 @@ impl Fitness {
     /// Records a heartbeat of a current registration. `applied_index` is the controller's.
     pub(crate) fn observe(&mut self, now_ms: u64, beat: &Beat, applied_index: u64) {
         let position = (beat.broker_epoch, beat.applied_index);
-        let unmoved = self.0.get(&beat.node_id).filter(|seen| seen.position == position);
-        let since_ms = unmoved.and_then(|seen| seen.behind_since_ms).unwrap_or(now_ms);
+        let unmoved = self.0.get(&beat.node_id).filter(|last| last.position == position);
+        let since_ms = unmoved.and_then(|last| last.behind_since_ms).unwrap_or(now_ms);
         let behind_since_ms = (beat.applied_index < applied_index).then_some(since_ms);
         // A hung disk also stalls the metadata, so fencing would mask `BadDiskKeepsLeading`.
         let is_ignored =
@@ -41,7 +41,7 @@ impl Fitness {
         let stalled_ms = if is_ignored { 0 } else { now_ms - since_ms };
         self.0.insert(
             beat.node_id,
-            Seen { position, behind_since_ms, ready: beat.ready, stalled_ms },
+            LastHeartbeat { position, behind_since_ms, ready: beat.ready, stalled_ms },
         );
     }
 
@@ -52,20 +52,20 @@ impl Fitness {
 
     /// For how long the broker had applied nothing, when it sent its last heartbeat.
     pub(super) fn stalled_ms(&self, node: NodeId) -> u64 {
-        self.0.get(&node).map_or(0, |seen| seen.stalled_ms)
+        self.0.get(&node).map_or(0, |last| last.stalled_ms)
     }
 
     /// Whether an unfenced broker should be demoted now.
     pub(crate) fn demotes(&self, state: &State, node: NodeId) -> bool {
-        let has_bad_disk = |id: NodeId| self.0.get(&id).is_some_and(|seen| !seen.ready);
+        let has_bad_disk = |id: NodeId| self.0.get(&id).is_some_and(|last| !last.ready);
         if !has_bad_disk(node) || Mutant::BadDiskKeepsLeading.is_active() {
             return false;
         }
         let unfenced = || state.brokers().filter(|broker| !broker.fenced);
-        let bad = unfenced().filter(|broker| has_bad_disk(broker.id)).count();
+        let bad_disk_count = unfenced().filter(|broker| has_bad_disk(broker.id)).count();
         // A demoted broker cannot be elected, and a full disk still serves reads.
         let mut partitions = state.topics().flat_map(|topic| topic.partitions());
-        2 * bad <= unfenced().count()
+        2 * bad_disk_count <= unfenced().count()
             && !partitions.any(|(_, partition)| {
                 partition.leader.is_none()
                     && partition.elr.contains(&node)

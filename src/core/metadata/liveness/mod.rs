@@ -8,9 +8,9 @@
 //!          the session expires, or a probe finds the process gone
 //! ```
 //!
-//! The module is pure: each input comes with a monotonic time. The controller's shell carries out
-//! the outputs, and reports what was applied with [`Input::Registered`]. Outputs are repeated until
-//! it does, so a lost proposal costs only time.
+//! The module is pure: each input comes with a monotonic time. The controller's event loop carries
+//! out the outputs, and reports what was applied with [`Input::Registered`]. Outputs are repeated
+//! until it does, so a lost proposal costs only time.
 //!
 //! Every broker but the previous controller gets a whole session at the start of a term, and the
 //! controller's own stalls do not count against it. A broker is unfenced only once it has applied
@@ -55,8 +55,8 @@ pub struct BrokerView {
     pub fenced: bool,
     /// Whether it hands over and is about to stop.
     pub in_controlled_shutdown: bool,
-    /// The Raft index of the state that says so, or of a later one. A broker is not unfenced
-    /// before it has applied this much.
+    /// The Raft index of the state from which this view was taken. A broker is not unfenced before
+    /// it has applied this much.
     pub index: u64,
 }
 
@@ -113,7 +113,7 @@ pub enum Input {
         /// What it found.
         outcome: ProbeOutcome,
     },
-    /// Time has passed. The shell sends this at least every [`LivenessConfig::heartbeat_ms`].
+    /// Time has passed. The event loop sends this at least every [`LivenessConfig::heartbeat_ms`].
     Tick,
 }
 

@@ -11,8 +11,8 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// Milliseconds for which a controller that misses most voters' heartbeats fences nobody by timeout.
-/// It learns within that time whether they can connect to it.
+/// Milliseconds for which a controller that misses most voters' heartbeats fences nobody by
+/// timeout. It learns within that time whether they can connect to it.
 pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 
 /// The sessions of all brokers. Does nothing outside of a term.
@@ -24,22 +24,22 @@ pub struct Liveness {
     /// When the last input came.
     last_ms: u64,
     /// Since when the heartbeats of most voters are missing.
-    deaf_since_ms: Option<u64>,
+    voters_missed_since_ms: Option<u64>,
 }
 
 /// What is known of one registered broker.
 #[derive(Debug, Clone)]
 struct Session {
     view: BrokerView,
-    /// When it was last heard of, or when its session began.
+    /// When its last heartbeat arrived, or when its session began.
     last_heartbeat_ms: u64,
     /// How much shorter its session is, until its next heartbeat.
     reduction_ms: u64,
     /// Its last heartbeat under this registration.
     beat: Option<Beat>,
-    /// Why it is to be fenced although its session has not ended, found by a probe. A heartbeat
-    /// that comes later disproves it.
-    gone: Option<FenceReason>,
+    /// Set when a probe finds the process gone, which fences the broker before its session ends. A
+    /// later heartbeat clears it.
+    gone_reason: Option<FenceReason>,
     /// The last output for this broker and its time, so that it is not repeated too soon.
     proposed: Option<(Output, u64)>,
     /// When the probe that is in flight was requested.
@@ -48,10 +48,10 @@ struct Session {
 
 /// The settings by which a session expires.
 #[derive(Debug, Clone, Copy)]
-struct Rules {
+struct ExpiryRules {
     config: LivenessConfig,
     /// Whether an expired session is not yet a reason to fence.
-    holds_expiry: bool,
+    suspends_expiry: bool,
 }
 
 impl Session {
@@ -61,22 +61,22 @@ impl Session {
             last_heartbeat_ms: now_ms,
             reduction_ms: 0,
             beat: None,
-            gone: None,
+            gone_reason: None,
             proposed: None,
             probed_ms: None,
         }
     }
 
-    /// What the broker should be changed to, if anything.
-    fn due(&self, now_ms: u64, rules: &Rules) -> Option<Output> {
+    /// The fencing change that is due for the broker, if any.
+    fn due(&self, now_ms: u64, rules: &ExpiryRules) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
         let expired = now_ms.saturating_sub(self.last_heartbeat_ms) + self.reduction_ms
             >= rules.config.session_ms;
-        let why = self.gone.or(expired.then_some(FenceReason::SessionExpired));
-        if let Some(reason) = why {
-            let is_held = rules.holds_expiry && self.gone.is_none();
-            return (!fenced && !is_held).then_some(Output::Fence {
+        let fence_reason = self.gone_reason.or(expired.then_some(FenceReason::SessionExpired));
+        if let Some(reason) = fence_reason {
+            let is_suspended = rules.suspends_expiry && self.gone_reason.is_none();
+            return (!fenced && !is_suspended).then_some(Output::Fence {
                 node_id,
                 broker_epoch,
                 reason,
@@ -96,13 +96,13 @@ impl Liveness {
     /// Creates a tracker that knows no broker until a term starts.
     #[must_use]
     pub fn new(config: LivenessConfig) -> Self {
-        Self { config, sessions: None, last_ms: 0, deaf_since_ms: None }
+        Self { config, sessions: None, last_ms: 0, voters_missed_since_ms: None }
     }
 
     /// Takes one input at a monotonic time, and returns the actions for the controller.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Vec<Output> {
         let now_ms = now_ms.max(self.last_ms);
-        self.forgive_stall(now_ms);
+        self.extend_sessions_by_pause(now_ms);
         self.last_ms = now_ms;
         match input {
             Input::TermStarted(brokers) => {
@@ -141,14 +141,14 @@ impl Liveness {
         };
         let missed: Vec<NodeId> =
             self.ages_ms(now_ms).into_iter().filter(is_missed).map(|(node, _)| node).collect();
-        let is_deaf = 2 * missed.len() > voters.len() && voters.len() > 1;
-        self.deaf_since_ms = is_deaf.then(|| self.deaf_since_ms.unwrap_or(now_ms));
+        let misses_majority = 2 * missed.len() > voters.len() && voters.len() > 1;
+        self.voters_missed_since_ms = misses_majority.then(|| self.voters_missed_since_ms.unwrap_or(now_ms));
         missed
     }
 
-    fn rules(&self) -> Rules {
+    fn rules(&self) -> ExpiryRules {
         let is_recent = |since_ms| self.last_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
-        Rules { config: self.config, holds_expiry: self.deaf_since_ms.is_some_and(is_recent) }
+        ExpiryRules { config: self.config, suspends_expiry: self.voters_missed_since_ms.is_some_and(is_recent) }
     }
 
     /// Shortens the first session of the previous controller, whose lease is that much shorter.
@@ -160,7 +160,7 @@ impl Liveness {
 
     /// Extends all sessions by the time for which this process was paused, since their heartbeats
     /// waited unread.
-    fn forgive_stall(&mut self, now_ms: u64) {
+    fn extend_sessions_by_pause(&mut self, now_ms: u64) {
         // Inputs come at least with every tick, so only a gap of more than two ticks is a stall.
         let stalled_ms = (now_ms - self.last_ms).saturating_sub(2 * self.config.heartbeat_ms);
         for session in self.sessions.iter_mut().flat_map(BTreeMap::values_mut) {
@@ -205,7 +205,7 @@ impl Liveness {
             return Vec::new();
         }
         (session.last_heartbeat_ms, session.reduction_ms) = (now_ms, 0);
-        session.gone = None;
+        session.gone_reason = None;
         session.beat = Some(beat);
         propose(session, now_ms, &rules).into_iter().collect()
     }
@@ -214,7 +214,7 @@ impl Liveness {
         let repeat_ms = self.config.repeat_ms;
         let Some(session) = self.session(node_id) else { return Vec::new() };
         let probing = session.probed_ms.is_some_and(|probed| now_ms - probed < repeat_ms);
-        if session.view.fenced || session.gone.is_some() || probing {
+        if session.view.fenced || session.gone_reason.is_some() || probing {
             return Vec::new();
         }
         session.probed_ms = Some(now_ms);
@@ -234,7 +234,7 @@ impl Liveness {
             return Vec::new();
         }
         session.probed_ms = None;
-        session.gone = match outcome {
+        session.gone_reason = match outcome {
             ProbeOutcome::Refused => Some(FenceReason::Refused),
             ProbeOutcome::Alive(incarnation) if incarnation != session.view.incarnation => {
                 Some(FenceReason::Replaced)
@@ -254,11 +254,11 @@ impl Liveness {
             return BeatResponse { fenced: true, shutdown_granted: false, unknown: true };
         };
         let view = &session.view;
-        let wants = self.wants_shutdown(node_id);
+        let is_stopping = self.wants_shutdown(node_id);
         BeatResponse {
             fenced: view.fenced,
             // A fenced broker leads nothing, so it has nothing to hand over.
-            shutdown_granted: wants && (view.in_controlled_shutdown || view.fenced),
+            shutdown_granted: is_stopping && (view.in_controlled_shutdown || view.fenced),
             unknown: false,
         }
     }
@@ -304,15 +304,15 @@ impl Liveness {
     }
 }
 
-fn same_status(one: &BrokerView, other: &BrokerView) -> bool {
-    one.fenced == other.fenced && one.in_controlled_shutdown == other.in_controlled_shutdown
+fn same_status(first: &BrokerView, second: &BrokerView) -> bool {
+    first.fenced == second.fenced && first.in_controlled_shutdown == second.in_controlled_shutdown
 }
 
 /// The output that is due, unless the same one was given a moment ago.
-fn propose(session: &mut Session, now_ms: u64, rules: &Rules) -> Option<Output> {
+fn propose(session: &mut Session, now_ms: u64, rules: &ExpiryRules) -> Option<Output> {
     let due = session.due(now_ms, rules)?;
-    let requested = session.proposed.as_ref();
-    if requested
+    let last_output = session.proposed.as_ref();
+    if last_output
         .is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < rules.config.repeat_ms)
     {
         return None;

@@ -5,7 +5,7 @@
 //! operator knows.
 //!
 //! Silence is measured by the sessions. So it begins anew with each controller, and leaves out the
-//! time for which the controller itself stood still.
+//! time for which the controller itself was paused.
 
 use super::{Fitness, Liveness};
 use purlin_base::ordered::CollectTree as _;

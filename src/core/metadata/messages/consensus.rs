@@ -21,9 +21,9 @@ pub(crate) struct AppendRequest {
 pub(crate) enum AppendResponse {
     /// The member has all of the entries, durably.
     Success,
-    /// It has those up to this one.
+    /// The member has the entries up to this one.
     PartialSuccess(Option<LogId>),
-    /// It lacks the previous entry.
+    /// The member lacks the previous entry.
     Conflict,
     HigherVote(Vote),
 }
@@ -93,7 +93,8 @@ pub(crate) struct History {
     pub(crate) applied: Option<LogId>,
     /// The entry at the index that the other member has applied, unless it is purged.
     pub(crate) counterpart: Option<LogId>,
-    /// A broker epoch is the index of a registration, so it is evidence even if that entry is purged.
+    /// A broker epoch is the index of a registration, so it is evidence even if that entry is
+    /// purged.
     pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 

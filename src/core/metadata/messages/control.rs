@@ -112,10 +112,11 @@ pub(crate) enum ControlCall {
     Register(RegisterBroker),
     Admit(Admission),
     Quorum,
-    /// Any node responds once its replicas reflect this many entries.
+    /// Asks any node to respond once it has reconciled its replicas with this many entries.
     TakenUp {
         applied_count: u64,
     },
+    /// Asks the controller for the digest of its state.
     Digest,
     ReportLogs(LogReports),
     SetNamedConfigs(Vec<NamedUpdate>),
@@ -145,7 +146,8 @@ pub(crate) enum ControlCall {
     Stopping(NodeId, BrokerEpoch),
     /// Asks any member for a summary of its log. It carries the caller's last applied entry.
     History(Option<LogId>),
-    /// Asks a leader whether its successors are close enough for `HandOver`. It seals nothing.
+    /// Asks a leader whether its successors have nearly caught up, as `HandOver` requires. The call
+    /// pauses no writes.
     Approach {
         applied_count: u64,
         transfers: Vec<Transfer>,
@@ -224,8 +226,9 @@ pub(crate) enum ControlResponse {
     Admitted(Result<Admitted, Refusal>),
     Quorum(Quorum),
     Failed(Failure),
+    /// The node has reconciled its replicas with the requested number of entries.
     TakenUp,
-    /// The digest of the controller's state after so many entries.
+    /// The digest of the controller's state after `applied_count` entries.
     Digest {
         applied_count: u64,
         digest: u64,

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Round {
     pub at_seeds: BTreeSet<Process>,
-    /// Those at the addresses in the directory's metadata, which include its own former address.
+    /// The processes at the addresses in the directory's metadata, which include the node's former
+    /// address.
     pub at_stored_addresses: BTreeSet<Process>,
     pub has_silent_seed: bool,
 }
@@ -27,16 +28,16 @@ pub enum CopyCheckOutcome {
     Duplicate(NodeId),
 }
 
-/// The check of one process.
+/// Detects, over several rounds, whether this process runs on a copied data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CopyCheck {
-    own: Process,
+    local_process: Process,
     previous: BTreeSet<Process>,
 }
 
 impl CopyCheck {
-    pub fn new(own: Process) -> Self {
-        Self { own, previous: BTreeSet::new() }
+    pub fn new(local_process: Process) -> Self {
+        Self { local_process, previous: BTreeSet::new() }
     }
 
     /// Evaluates the next round. `may_wait` is false once silent seeds have had their time to
@@ -44,10 +45,10 @@ impl CopyCheck {
     pub fn observe(&mut self, round: &Round, may_wait: bool) -> CopyCheckOutcome {
         let responded = round.at_seeds.union(&round.at_stored_addresses).copied();
         let others: BTreeSet<Process> =
-            responded.filter(|process| *process != self.own).collect_tree();
+            responded.filter(|process| *process != self.local_process).collect_tree();
         // This process was alive throughout, so one response proves the overlap.
-        if others.iter().any(|process| process.node == self.own.node) {
-            return CopyCheckOutcome::Duplicate(self.own.node);
+        if others.iter().any(|process| process.node == self.local_process.node) {
+            return CopyCheckOutcome::Duplicate(self.local_process.node);
         }
         if Mutant::OnlyOwnIdCompared.is_active() {
             return CopyCheckOutcome::Clear;
@@ -72,7 +73,7 @@ impl CopyCheck {
     /// Whether the cluster runs at its stored addresses, and no seed leads to it. The silent seeds
     /// may then be other copies, which are the only evidence while this node's original is down.
     fn may_have_starting_copies(&self, round: &Round) -> bool {
-        let peers = || round.at_stored_addresses.iter().filter(|process| **process != self.own);
+        let peers = || round.at_stored_addresses.iter().filter(|process| **process != self.local_process);
         round.has_silent_seed
             && peers().next().is_some()
             && !peers().any(|process| round.at_seeds.contains(process))

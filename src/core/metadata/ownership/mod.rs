@@ -16,7 +16,7 @@
 //! - A directory that has seen a duplicate from a new address stays barred until an operator decides.
 //! - A directory at its stored address is never barred.
 //!
-//! All of this is pure. `node::ownership` and the controller's shell do the I/O.
+//! All of this is pure. `node::ownership` and the controller's event loop do the I/O.
 
 mod copy_check;
 mod record;

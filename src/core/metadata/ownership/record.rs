@@ -10,7 +10,7 @@ pub struct AddressRecord<A> {
     is_barred: bool,
 }
 
-/// How a start goes on.
+/// What a node does when it starts at a given address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     Proceed,

@@ -1,7 +1,7 @@
 //! When the controller lets a process register in place of another one with the same id.
 //!
-//! A process serves on a lease that ends no later than its session. So it is replaced only once that
-//! session is over, or a probe has shown that the process is gone.
+//! A process serves on a lease that ends no later than its session. So it is replaced only once
+//! that session is over, or a probe has shown that the process is gone.
 
 use super::Process;
 use purlin_base::types::mutant::Mutant;
@@ -79,7 +79,8 @@ impl Registrations {
         self.in_flight.remove(&node);
     }
 
-    /// Whether a heartbeat of `process` may renew its session. It may not once its successor is admitted.
+    /// Whether a heartbeat of `process` may renew its session. It may not once its successor is
+    /// admitted.
     pub fn may_renew(&self, process: Process) -> bool {
         self.in_flight.get(&process.node).is_none_or(|admitted| *admitted == process.incarnation)
             || Mutant::ReplacedSessionRenewed.is_active()
