@@ -50,7 +50,7 @@ impl Code {
 
     /// The remedy as plain text, followed by the manual's pages that it links to.
     pub fn cure(self) -> Option<String> {
-        Some(plain(self.explanation()?.cure))
+        Some(to_plain_text(self.explanation()?.cure))
     }
 
     /// The command with which the remedy begins, if there is one.
@@ -78,7 +78,7 @@ pub struct Explanation {
 }
 
 /// Replaces each link by its text, and names the pages at the end.
-fn plain(mut markdown: &str) -> String {
+fn to_plain_text(mut markdown: &str) -> String {
     let mut text = String::new();
     let mut pages = Vec::new();
     while let Some((before, rest)) = markdown.split_once('[')
@@ -588,11 +588,11 @@ table! {
     }
 }
 
-/// Items that one finding names.
+/// The most items that one finding names.
 const FINDING_ITEMS_MAX: usize = 5;
 
-/// A finding that names the first few of `items`, between `what` they are and the `next` step.
-/// Returns `None` without items.
+/// A finding that names the first few of `items`, after the description `what` and before the
+/// remedy `next`. Returns `None` without items.
 pub fn listing(code: Code, what: &str, mut items: Vec<String>, next: &str) -> Option<Finding> {
     items.sort_dyn();
     let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);
@@ -608,7 +608,7 @@ mod tests {
     #[test]
     fn a_cure_is_plain_text_that_names_its_page() {
         assert_eq!(
-            plain(
+            to_plain_text(
                 "Wait, or [fix it](../operating/TIERING.md#failures); see [its limit](LIMITS.md)."
             ),
             "Wait, or fix it; see its limit. See docs/operating/TIERING.md#failures and \

@@ -49,10 +49,11 @@ pub struct Report {
     /// The node's recent load. Older releases send none.
     #[serde(default)]
     pub activity: Option<Activity>,
-    /// The partitions led by the node whose writes wait. Absent from older releases.
+    /// The partitions led by the node whose writes are stalled. Absent from older releases.
     #[serde(default)]
     pub stalled: Vec<String>,
-    /// The partitions led by the node whose remote records cannot be read. Absent from older releases.
+    /// The partitions led by the node whose remote records cannot be read. Absent from older
+    /// releases.
     #[serde(default)]
     pub unreadable: Vec<String>,
     /// The directory in the bucket under which the cluster writes. Absent from older releases.

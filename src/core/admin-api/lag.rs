@@ -41,17 +41,18 @@ impl GroupPosition {
     /// The position over several partitions. A figure is unknown if any partition lacks it, or if
     /// there are no partitions.
     pub fn total(parts: impl IntoIterator<Item = Self>) -> Self {
-        let sum = |one: Option<i64>, other| Some(one?.saturating_add(other?));
-        let join = |one: Self, other: Self| Self {
-            lag: sum(one.lag, other.lag),
-            age_ms: one.age_ms.zip(other.age_ms).map(|(one, other)| one.max(other)),
-            deleted_unread: sum(one.deleted_unread, other.deleted_unread),
+        let sum = |first: Option<i64>, second| Some(first?.saturating_add(second?));
+        let join = |first: Self, second: Self| Self {
+            lag: sum(first.lag, second.lag),
+            age_ms: first.age_ms.zip(second.age_ms).map(|(first, second)| first.max(second)),
+            deleted_unread: sum(first.deleted_unread, second.deleted_unread),
         };
         parts.into_iter().reduce(join).unwrap_or_default()
     }
 }
 
-/// The part of a position that a partition's start and end do not show. It travels in `POSITION_TAG`.
+/// The figures of a group's position that cannot be derived from a partition's start and end
+/// offsets. It travels in `POSITION_TAG`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detail {
     pub age_ms: Option<i64>,

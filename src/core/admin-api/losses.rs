@@ -70,7 +70,7 @@ pub struct Values<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 impl Values<'_> {
     /// Whether the value is `entry`, or a list with it.
     fn has(self, config: &str, entry: &str) -> bool {
-        let matches = |one: &str| one.trim().eq_ignore_ascii_case(entry);
+        let matches = |item: &str| item.trim().eq_ignore_ascii_case(entry);
         self.0(config).is_some_and(|list| list.split(',').any(matches))
     }
 

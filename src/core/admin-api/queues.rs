@@ -1,4 +1,4 @@
-//! The figures of share groups, as their partitions' leaders see them.
+//! The statistics of share groups, as their partitions' leaders see them.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,8 @@ pub struct QueueFigures {
     pub dead_letters: u64,
     /// Why dead letters wait.
     pub problem: Option<String>,
-    /// These figures travel apart from the other fields, because release 0.1.1 lacks them.
+    /// These statistics are sent separately from the other fields, because release 0.1.1 lacks
+    /// them.
     #[serde(skip)]
     pub waits: Waits,
 }
@@ -47,7 +48,7 @@ pub struct Waits {
     /// is not a valid time.
     pub malformed_at: Option<i64>,
     /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
-    /// does not travel.
+    /// is not serialised.
     #[serde(skip)]
     pub unreadable: Option<String>,
 }

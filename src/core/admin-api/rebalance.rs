@@ -214,9 +214,11 @@ pub enum Obstacle {
     NoSpace,
     /// Committed records depend on it until other replicas are in sync.
     TooFewInSync,
-    /// The nodes that it would move between are down, drained or cordoned. Only in [`HealingStatus::racks`].
+    /// The nodes that it would move between are down, drained or cordoned. Only in
+    /// [`HealingStatus::racks`].
     NoUsableNode,
-    /// Automatic rebalancing is off or was cancelled, or an upgrade is not finalised. Only in [`HealingStatus::racks`].
+    /// Automatic rebalancing is off or was cancelled, or an upgrade is not finalised. Only in
+    /// [`HealingStatus::racks`].
     NotAutomatic,
 }
 

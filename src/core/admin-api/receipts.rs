@@ -8,8 +8,8 @@ pub const RECEIPTS_MAX: usize = 1_000;
 /// How long a member that hands out receipts stays in its group without a heartbeat.
 pub const MEMBER_SESSION_MS: u16 = 10_000;
 
-/// Identifies one delivery. The caller chooses it at random, so that it can revoke an acquisition
-/// whose response is lost.
+/// Identifies the delivery that holds a record's lock. The caller chooses it at random, so that it
+/// can revoke an acquisition whose response is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder(pub u64);
 

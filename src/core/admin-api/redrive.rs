@@ -42,7 +42,7 @@ impl Done {
         self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
     }
 
-    /// The first and last offsets of the ranges above the first open offset.
+    /// The first and last offsets of the ranges above the first offset that is not done.
     pub fn later(&self) -> Vec<[Offset; 2]> {
         self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
     }
@@ -86,7 +86,7 @@ impl Intent {
             omitted,
         } = self;
         let list =
-            |all: &[Offset]| String::from_iter(all.iter().map(|offset| format!(" {offset}")));
+            |offsets: &[Offset]| String::from_iter(offsets.iter().map(|offset| format!(" {offset}")));
         let comma = if omitted.is_empty() { "" } else { "," };
         format!(
             "{topic} {partition} {} {} {min_offset}{}{comma}{}",
@@ -121,6 +121,7 @@ impl Intent {
     }
 }
 
+/// The next thing that an attempt has to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Look for a batch of the intent's producer in its target.
@@ -154,11 +155,12 @@ impl Attempt {
     }
 
     /// Continues the intent of an earlier run, whose batch may still be on its way. If this run's
-    /// `own` producer could not fence that batch, as in a copy of the cluster, it is only looked for.
+    /// producer, `own`, cannot fence that batch, as in a copy of the cluster, the attempt only
+    /// searches for the batch.
     pub fn resume(intent: Intent, done: &Done, own: Option<Producer>) -> Option<Self> {
         let (id, epoch) = intent.producer;
         let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);
-        let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
+        let is_open = intent.all_letters().any(|letter| done.next_open(letter) == letter);
         let has_sent = !can_fence;
         let is_in_flight = can_fence;
         is_open.then_some(Self { intent, step: Step::Search, has_sent, is_in_flight })
@@ -173,10 +175,10 @@ impl Attempt {
     }
 
     /// Takes the result of `Step::Search`: the number of records in the batch, if one was found.
-    pub fn searched(&mut self, found: Option<usize>, done: &mut Done) {
-        self.step = match found {
+    pub fn searched(&mut self, batch_records: Option<usize>, done: &mut Done) {
+        self.step = match batch_records {
             Some(count) if count >= self.intent.letters.len() => {
-                self.intent.all_letters().take(count).for_each(|at| done.add(at..at.next()));
+                self.intent.all_letters().take(count).for_each(|letter| done.add(letter..letter.next()));
                 Step::Save
             }
             None if !self.has_sent => Step::Validate,
@@ -188,7 +190,7 @@ impl Attempt {
 
     pub fn validated(&mut self, is_valid: impl Fn(Offset) -> bool) {
         let (valid, invalid): (Vec<_>, Vec<_>) =
-            self.intent.letters.iter().partition(|at| is_valid(**at));
+            self.intent.letters.iter().partition(|letter| is_valid(**letter));
         self.step = if valid.is_empty() {
             Step::Fence
         } else if invalid.is_empty() {

@@ -51,7 +51,8 @@ pub const REGISTRY_TAG: u32 = 10_400;
 pub const SUBJECT_ACLS_TAG: u32 = 10_401;
 /// A partition of AlterShareGroupOffsets: what the group has finished stays finished.
 pub const KEEPS_FINISHED_TAG: u32 = 10_401;
-/// ShareGroupHeartbeat, ShareFetch and ShareAcknowledge: locks belong to receipts, not to a session.
+/// ShareGroupHeartbeat, ShareFetch and ShareAcknowledge: locks belong to receipts, not to a
+/// session.
 pub const RECEIPT_TAG: u32 = 10_402;
 /// DescribeLogDirs: requests the remote size, and carries one for each tiered partition.
 pub const TIER_USAGE_TAG: u32 = 10_500;
