@@ -21,31 +21,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most calls that read the ties of one shard.
+/// The most calls that read the ties of one shard. A tie lists the topics and group shards that one
+/// transaction committed to.
 const TIE_PAGES_MAX: usize = 1_024;
 
-type ByLeader = BTreeMap<NodeId, Vec<Led>>;
+/// The partitions that each node leads.
+type PartitionsByLeader = BTreeMap<NodeId, Vec<Led>>;
 
+/// The leader of each partition, and the offsets that it reported.
 pub(super) type OffsetPoll = BTreeMap<Led, (NodeId, PolledOffsets)>;
 
 /// The end offset of each shard (partition) of `__transaction_state`.
-type Ends = BTreeMap<i32, Offset>;
+type ShardEndOffsets = BTreeMap<i32, Offset>;
 
 /// The group offsets and partition offsets of one consistent cut.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct CutOffsets {
     pub(super) groups: Positions,
     pub(super) poll: OffsetPoll,
-    pub(super) transaction_ends: Ends,
+    pub(super) transaction_ends: ShardEndOffsets,
 }
 
 /// The leaders that a consistent cut queries. The cut is valid only if they are the same
 /// afterwards.
 #[derive(PartialEq)]
 pub(super) struct Leaders {
-    partitions: ByLeader,
-    transactions: ByLeader,
-    groups: ByLeader,
+    partitions: PartitionsByLeader,
+    transactions: PartitionsByLeader,
+    groups: PartitionsByLeader,
     /// The lagging topics, which the cut leaves out.
     lag: Lag,
     /// Slow topics that no point has included yet. The cut treats them as topics that are not
@@ -60,26 +63,26 @@ pub(super) fn saved_topics(image: &Image) -> impl Iterator<Item = &Topic> {
         .filter(|topic| image.uses_bucket(topic) && image.running_restore(&topic.name).is_none())
 }
 
-fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader, String> {
-    let mut all = ByLeader::new();
+fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<PartitionsByLeader, String> {
+    let mut partitions = PartitionsByLeader::new();
     for topic in topics {
-        for (index, decided) in topic.partitions() {
+        for (index, partition_state) in topic.partitions() {
             let leader =
-                decided.leader.ok_or_else(|| format!("{}-{index} has no leader", topic.name))?;
-            all.entry(leader).or_default().push(Led {
+                partition_state.leader.ok_or_else(|| format!("{}-{index} has no leader", topic.name))?;
+            partitions.entry(leader).or_default().push(Led {
                 topic: topic.id,
                 index,
-                epoch: decided.leader_epoch,
+                epoch: partition_state.leader_epoch,
             });
         }
     }
-    Ok(all)
+    Ok(partitions)
 }
 
 impl Leaders {
     pub(super) fn of(image: &Image, lag: Lag, unsaved: BTreeSet<TopicId>) -> Result<Self, String> {
-        let is_taken = |topic: &&Topic| !lag.has_topic(topic.id) && !unsaved.contains(&topic.id);
-        let partitions = by_leader(saved_topics(image).filter(is_taken))?;
+        let is_included = |topic: &&Topic| !lag.has_topic(topic.id) && !unsaved.contains(&topic.id);
+        let partitions = by_leader(saved_topics(image).filter(is_included))?;
         let shards = |name| by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
         Ok(Self {
             transactions: shards(TRANSACTIONS_TOPIC)?,
@@ -99,22 +102,22 @@ impl Leaders {
         service: &Arc<CatalogService>,
         point: Option<u64>,
     ) -> Result<OffsetPoll, String> {
-        let requests = self.partitions.iter().map(async |(node, led)| {
+        let requests = self.partitions.iter().map(async |(node, partitions)| {
             let rows =
-                call(service, *node, |reply| Call::PollOffsets(point, led.clone(), reply)).await?;
+                call(service, *node, |reply| Call::PollOffsets(point, partitions.clone(), reply)).await?;
             Ok::<_, String>(Vec::from_iter(
-                led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
+                partitions.iter().zip(rows).map(|(partitions, row)| (*partitions, (*node, row))),
             ))
         });
         Ok(try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
-    /// Pauses transaction commits, and returns the shards' ends. It waits for all responses, as
-    /// [`notify`] does.
-    async fn pause(&self, service: &Arc<CatalogService>, point: u64) -> Result<Ends, Failure> {
-        let calls = self.transactions.iter().map(|(node, led)| {
+    /// Pauses transaction commits, and returns the end offset of each shard. It waits for all
+    /// responses, so that no later call overtakes one.
+    async fn pause(&self, service: &Arc<CatalogService>, point: u64) -> Result<ShardEndOffsets, Failure> {
+        let calls = self.transactions.iter().map(|(node, partitions)| {
             call(service, *node, move |reply| {
-                Call::PauseBeside(point, led.clone(), self.lag.topic_names(), reply)
+                Call::PauseBeside(point, partitions.clone(), self.lag.topic_names(), reply)
             })
         });
         let ends: Option<Vec<_>> =
@@ -128,22 +131,22 @@ impl Leaders {
     pub(super) async fn ties(
         &self,
         service: &Arc<CatalogService>,
-        from: &Ends,
-        upto: &Ends,
+        from: &ShardEndOffsets,
+        upto: &ShardEndOffsets,
     ) -> Result<BTreeSet<Tie>, String> {
         let reads = self.transactions.iter().map(async |(node, shards)| {
-            let mut found = BTreeSet::new();
+            let mut shard_ties = BTreeSet::new();
             for shard in shards {
                 let [start, end] = [from, upto]
                     .map(|offsets| offsets.get(&shard.index.0).copied().unwrap_or_default());
-                read_ties(service, *node, *shard, start..end, &mut found).await?;
+                read_ties(service, *node, *shard, start..end, &mut shard_ties).await?;
             }
-            Ok::<_, String>(found)
+            Ok::<_, String>(shard_ties)
         });
-        let found = try_join_all(reads).await.map_err(|cause| {
+        let shard_ties = try_join_all(reads).await.map_err(|cause| {
             format!("{}, and their transactions cannot be read: {cause}", self.lag.describe())
         })?;
-        Ok(found.into_iter().flatten().collect_tree())
+        Ok(shard_ties.into_iter().flatten().collect_tree())
     }
 
     /// Reads the group offsets and then the partition offsets, while transaction commits are
@@ -152,7 +155,7 @@ impl Leaders {
         &self,
         service: &Arc<CatalogService>,
         point: u64,
-    ) -> Result<Reading, Failure> {
+    ) -> Result<CutOffsets, Failure> {
         if self.is_empty() {
             return Ok(Default::default());
         }
@@ -163,7 +166,7 @@ impl Leaders {
                 .export_offsets()
                 .await
                 .ok_or_else(|| "a group coordinator is unavailable".to_owned())?;
-            Ok(Reading { groups, poll: self.poll(service, Some(point)).await?, transaction_ends })
+            Ok(CutOffsets { groups, poll: self.poll(service, Some(point)).await?, transaction_ends })
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
@@ -188,13 +191,13 @@ impl Leaders {
 /// Sends a call to each node, and waits for all responses, so that no later call overtakes it.
 async fn notify(
     service: &Arc<CatalogService>,
-    nodes: &ByLeader,
+    nodes: &PartitionsByLeader,
     message: impl Fn(Reply) -> Call,
 ) -> Result<(), String> {
     join_all(nodes.keys().map(|node| call(service, *node, &message))).await.into_iter().collect()
 }
 
-/// Adds the commits among these offsets of a shard that `node` leads.
+/// Adds to `ties` those of the commits at these offsets of a shard that `node` leads.
 async fn read_ties(
     service: &Arc<CatalogService>,
     node: NodeId,
@@ -207,9 +210,9 @@ async fn read_ties(
         if pages.next().is_none() || ties.len() > TIES_MAX {
             return Err("they are too many".to_owned());
         }
-        let (found, next) =
+        let (shard_ties, next) =
             call(service, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
-        ties.extend(found);
+        ties.extend(shard_ties);
         offsets.start = next;
     }
     Ok(())

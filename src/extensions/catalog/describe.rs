@@ -34,15 +34,15 @@ pub(super) fn describe(
             Kind::Rights => catalog.set_access(image.state().access()),
             Kind::Settings => add_settings(&mut catalog, image, node, statics),
             Kind::Topics => catalog.topics = topics(image, node, statics, now),
-            // `set_access` copies these together with the rights.
+            // `set_access` copies these together with the access rules.
             Kind::Memberships | Kind::Quotas => {}
             // The writer reads these from their coordinators.
             Kind::Schemas | Kind::Groups | Kind::Queues => {}
         }
     }
     // Only deleted topics need a receipt. In the others, the offsets show what is missing.
-    let gone = image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
-    for (id, receipt) in gone {
+    let deleted = image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
+    for (id, receipt) in deleted {
         let row = CatalogReceipt {
             name: receipt.name.to_string(),
             created_ms: receipt.created,
@@ -66,37 +66,37 @@ fn topics(
         let keys = purlin_settings::TOPIC.iter().filter(|setting| setting.protects_records());
         ConfigMap::of(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
     };
-    let own = image.config_layers(None, node, statics);
-    let unset = StaticConfigs::default();
-    let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
-    // As in a backup, what only the nodes' settings supply is saved with each topic. As in a head,
-    // a topic with saved records always has its retention.
+    let node_layers = image.config_layers(None, node, statics);
+    let no_statics = StaticConfigs::default();
+    let restored_defaults = retention(&ConfigLayers { broker: None, statics: &no_statics, ..node_layers });
+    // As in a backup, values that only the nodes' settings supply are saved with each topic. A
+    // topic whose records are in the bucket always has its retention settings saved.
     let mut in_force = image.in_force(None, node, statics, retention);
     in_force.retain(|key, value| {
         key.starts_with("retention.")
             || key == CLEANUP_POLICY.name
-            || restorable.get(key) != Some(value)
+            || restored_defaults.get(key) != Some(value)
     });
     let mut untiered = in_force.clone();
     let mut tiered = in_force.clone();
-    untiered.retain(|key, value| restorable.get(key) != Some(value));
+    untiered.retain(|key, value| restored_defaults.get(key) != Some(value));
     tiered.remove(CLEANUP_POLICY.name);
 
     let topics = image.topics().filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str()));
-    let topics = topics.map(|described| {
-        let mut configs = if image.is_tiered(described) {
+    let topics = topics.map(|source| {
+        let mut configs = if image.is_tiered(source) {
             &tiered
-        } else if image.has_snapshots(described) {
+        } else if image.has_snapshots(source) {
             &in_force
         } else {
             &untiered
         }
         .clone();
-        let set = state.configs(&ConfigResource::Topic(described.name.clone()));
-        configs.extend(set.cloned().unwrap_or_default());
-        let synced = state.mirrors().copy_synced_at(described);
+        let topic_configs = state.configs(&ConfigResource::Topic(source.name.clone()));
+        configs.extend(topic_configs.cloned().unwrap_or_default());
+        let synced = state.mirrors().copy_synced_at(source);
         let synced = synced.filter(|time| now.since(*time).0 > COPY_LAG_MS_MAX);
-        (described.id.to_string(), topic(described, configs, synced))
+        (source.id.to_string(), topic(source, configs, synced))
     });
     topics.collect_tree()
 }
@@ -106,8 +106,8 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
     catalog.kept = KEPT_SETTINGS.get(&Only(Some(&values)));
     if !values.is_empty() {
-        let shown = image.config_layers(None, node, statics).describe_broker();
-        values.retain(|key, _| shown.iter().any(|config| config.name == key && !config.sensitive));
+        let descriptions = image.config_layers(None, node, statics).describe_broker();
+        values.retain(|key, _| descriptions.iter().any(|config| config.name == key && !config.sensitive));
     }
     catalog.add_configs(Resource::Cluster, "", values);
     catalog.set_confluent_bytes(state.has_confluent_bytes());

@@ -6,8 +6,8 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The pause after a point that a deletion has caused, since every point pauses commits and uploads
-/// every partition.
+/// The pause after a restore point that a deletion has requested. It limits their rate, because
+/// every point pauses commits and uploads every partition.
 const POINT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
@@ -35,20 +35,21 @@ impl StoredPoint {
         *self.point.lock() = None;
     }
 
-    fn ends(&self, wanted: &RequiredOffsets) -> Vec<Offset> {
+    fn ends(&self, required: &RequiredOffsets) -> Vec<Offset> {
         let stored = self.point.lock();
         let end = |topic, index| Some(stored.as_ref()?.saved(topic, index)?.cut.end);
-        wanted.iter().map(|&(topic, index, _)| end(topic, index).unwrap_or_default()).collect()
+        required.iter().map(|&(topic, index, _)| end(topic, index).unwrap_or_default()).collect()
     }
 
-    /// Where each partition ends in the point. If one falls short, this awaits `take_point` first.
+    /// Returns each partition's end offset in the point. If one is below its required offset, this
+    /// awaits `take_point` first.
     pub(super) async fn extend_to(
         &self,
-        wanted: &RequiredOffsets,
+        required: &RequiredOffsets,
         take_point: impl Future<Output = bool>,
     ) -> Vec<Offset> {
         let falls_short =
-            || self.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted);
+            || self.ends(required).iter().zip(required).any(|(end, (.., required))| end < required);
         if falls_short() {
             let mut next_point_at = self.next_point_at.lock().await;
             if falls_short() {
@@ -57,6 +58,6 @@ impl StoredPoint {
                 *next_point_at = Some(Instant::now() + POINT_PAUSE);
             }
         }
-        self.ends(wanted)
+        self.ends(required)
     }
 }

@@ -16,41 +16,41 @@ impl CatalogService {
         let mut status = self.tiering.status();
         if self.metadata.image().state().bucket().is_cut_off(self.node) {
             // A node that is cut off from the bucket may lead no partition that would report it.
-            status.problem = status.problem.or(self.shared.reach.get().map(|backlog| backlog.1));
+            status.problem = status.problem.or(self.shared.reach.get().map(|problem| problem.1));
         }
         status.uncollected =
-            status.uncollected.or(self.shared.removals.get().map(|backlog| backlog.1));
-        let mut all = status.findings();
-        all.extend(self.shared.last_copies.get().map(|(_, advice)| {
+            status.uncollected.or(self.shared.removals.get().map(|problem| problem.1));
+        let mut findings = status.findings();
+        findings.extend(self.shared.last_copies.get().map(|(_, advice)| {
             codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
         }));
-        all.extend(self.tiering.unsaved_deletions());
-        all
+        findings.extend(self.tiering.unsaved_deletions());
+        findings
     }
 
     /// Reports that the catalog or the restore point in the bucket is not current.
     fn stale_finding(&self) -> Option<Finding> {
-        let held = self.held_retention();
+        let retention_notice = self.retention_notice();
         let limit = Duration::from_millis(CATALOG_STALE_MS);
         let Some((age, cause)) = self.shared.updates.get().filter(|(age, _)| *age > limit) else {
             let (age, cause) = self.shared.points.get().filter(|(age, _)| *age > limit)?;
             let message = format!(
                 "no restore point has saved every topic for {} s, so a restore would lack later \
-             transactions, group offsets and snapshots: {cause}; check the other findings{held}",
+             transactions, group offsets and snapshots: {cause}; check the other findings{retention_notice}",
                 age.as_secs()
             );
             return Some(codes::RESTORE_POINT_STALE.finding(message));
         };
         let message = format!(
             "the catalog in the object store is {} s behind, so a restore would bring older offsets, \
-         configs or users: {cause}; check the object store, and the leaders of internal topics{held}",
+         configs or users: {cause}; check the object store, and the leaders of internal topics{retention_notice}",
             age.as_secs()
         );
         Some(codes::REMOTE_CATALOG_STALE.finding(message))
     }
 
-    /// What to add to a finding about late restore points.
-    fn held_retention(&self) -> &'static str {
+    /// The text to append to a finding about late restore points, if retention waits for them.
+    fn retention_notice(&self) -> &'static str {
         let image = self.metadata.image();
         if !self.tiering.saves_deletions(&image)
             || !image.topics().any(|topic| image.has_snapshots(topic))

@@ -5,7 +5,7 @@ use super::peers::{self, Call};
 use super::reach;
 use super::service::{CatalogService, Shared, keeper_term_ended, settings_if_keeper};
 use super::writer::Writer;
-use crate::limits::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
+use crate::limits::{CATALOG_UPDATE_INTERVAL_MS, CATALOG_PAUSE_MS_MAX};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
 use purlin_broker::handles::Handles;
@@ -25,7 +25,7 @@ const CATALOG_PAUSE_FACTOR: u32 = 10;
 /// moved, so the coordinators may still be loading.
 const FLUSH_RETRY_MS: u64 = 6_000;
 
-/// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
+/// Requests a restore point, and uploads this node's records. The caller bounds the wait.
 pub async fn flush(service: &Arc<CatalogService>) {
     let (is_taken, ()) = tokio::join!(request_point(service), service.tiering.flush());
     if !is_taken {
@@ -34,6 +34,7 @@ pub async fn flush(service: &Arc<CatalogService>) {
     service.tiering.flush().await;
 }
 
+/// Asks the keeper to check the stored catalog.
 async fn forward_verification(service: &Arc<CatalogService>) {
     let image = service.metadata.image();
     if let Some(keeper) = image.bucket_keeper().filter(|_| service.tiering.bucket().is_some()) {
@@ -90,31 +91,31 @@ pub fn start(
 /// Runs until the shutdown, on the data runtime.
 async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
     tokio::select! {
-        () = keep(Arc::clone(&service), stop) => {}
+        () = update_while_keeper(Arc::clone(&service), stop) => {}
         () = reach::watch(&service) => {}
         () = relay_requests(&service) => {}
     }
 }
 
 /// Runs the catalog's updates whenever this node is the keeper.
-async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
+async fn update_while_keeper(service: Arc<CatalogService>, mut stop: Shutdown) {
     loop {
         tokio::select! {
             () = stop.wait() => return,
             () = pulse::sleep(Duration::from_millis(LOOK_MS)) => {}
         }
         let Some(settings) = settings_if_keeper(&service) else {
-            if service.shared.is_unverified.swap(false, Ordering::Relaxed) {
+            if service.shared.needs_verification.swap(false, Ordering::Relaxed) {
                 forward_verification(&service).await;
             }
             continue;
         };
-        let own = Arc::clone(&service);
+        let shared_service = Arc::clone(&service);
         let mut stop = stop.clone();
         let runtime = Handle::current();
         // A runtime that shuts down drops this task, and so this sender, before its timers. That
         // stops the blocking thread, which would panic on using them.
-        let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
+        let (_cancel_on_drop, cancelled) = tokio::sync::oneshot::channel::<()>();
         // Comparing, encoding and signing a large catalog would stall a worker.
         let serving = move || {
             runtime.block_on(async {
@@ -122,8 +123,8 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
                     biased;
                     _ = cancelled => {}
                     () = stop.wait() => {}
-                    () = keeper_term_ended(&own, &settings) => {}
-                    () = serve(&own) => {}
+                    () = keeper_term_ended(&shared_service, &settings) => {}
+                    () = run_updates(&shared_service) => {}
                 }
             });
         };
@@ -136,36 +137,37 @@ async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
     }
 }
 
-async fn serve(service: &Arc<CatalogService>) {
+/// Updates the catalog repeatedly, until this node is no longer the keeper.
+async fn run_updates(service: &Arc<CatalogService>) {
     let Shared { updates, requested, done, .. } = &service.shared;
     let mut writer = None;
-    let mut ticket = 0;
+    let mut request_number = 0;
     let mut requested = requested.subscribe();
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
     while let Some(settings) = settings_if_keeper(service) {
         // A point that is already under way cannot serve a newer request.
         if !is_taking_point(&writer) {
-            ticket = *requested.borrow();
+            request_number = *requested.borrow();
         }
-        let is_requested = ticket > done.borrow().0;
+        let is_requested = request_number > done.borrow().0;
         updates.begin();
-        let mut busy = Duration::ZERO;
+        let mut busy_time = Duration::ZERO;
         let update = async {
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => none.insert(Writer::take_over(service, &settings).await?),
             };
-            writer.update(service, is_requested, &mut busy).await
+            writer.update(service, is_requested, &mut busy_time).await
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {
             let has_point = writer.as_ref().is_some_and(|writer| !writer.has_point_failed());
-            done.send_replace((ticket, has_point && updates.get().is_none()));
+            done.send_replace((request_number, has_point && updates.get().is_none()));
         }
-        let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));
+        let interval = Duration::from_millis(CATALOG_UPDATE_INTERVAL_MS.min(settings.upload_interval_ms));
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
-        let pause = (busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
+        let pause = (busy_time * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
         let served = done.borrow().0;
         drop(tokio::time::timeout(pause, requested.wait_for(|count| *count > served)).await);
     }

@@ -14,24 +14,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long points fail before they leave out the topic at fault. A failover takes less time.
-const FAILING: Duration = Duration::from_secs(20);
+const FAILURE_GRACE: Duration = Duration::from_secs(20);
 
+/// The recent failures that decide which topics the next restore point leaves out.
 #[derive(Default)]
-pub(super) struct Laggards {
+pub(super) struct LaggingTopics {
     /// Since when no point has saved every topic, although one was tried.
     failing_since: Option<Instant>,
     /// The cause of each failing topic's failure, by topic name.
     failed: BTreeMap<String, String>,
     /// When a point first left out the topics in `failed`.
-    passed: Option<Instant>,
+    excluded_at: Option<Instant>,
     /// Whether a commit was stuck. It may be waiting for the leader of any topic, saved or not.
     has_stuck_commit: bool,
 }
 
-impl Laggards {
-    pub(super) fn note_failure(&mut self, failure: &Failure) {
+impl LaggingTopics {
+    pub(super) fn record_failure(&mut self, failure: &Failure) {
         self.has_stuck_commit |= matches!(failure, Failure::StuckCommit);
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILURE_GRACE
             && let Failure::Other(cause) = failure
             && let Some(topic) = Points::topic_at_fault(cause)
         {
@@ -40,22 +41,22 @@ impl Laggards {
     }
 
     /// Notes that `point` is up to date. If it includes every topic, all failures are forgotten.
-    pub(super) fn note_success(&mut self, point: &Point) {
+    pub(super) fn record_success(&mut self, point: &Point) {
         if point.lag.is_none() {
             *self = Self::default();
         } else if !self.failed.is_empty() {
-            self.passed.get_or_insert_with(Instant::now);
+            self.excluded_at.get_or_insert_with(Instant::now);
         }
     }
 
     /// Gives the failed topics another attempt, once they have been left out for `pause`.
     pub(super) fn retry_after(&mut self, pause: Duration) {
-        if self.passed.take_if(|passed| passed.elapsed() >= pause).is_some() {
+        if self.excluded_at.take_if(|excluded_at| excluded_at.elapsed() >= pause).is_some() {
             self.failed.clear();
         }
     }
 
-    /// The topics at fault. `None` if the next point should save every topic.
+    /// Returns the topics to leave out, or `None` if the next point should save every topic.
     pub(super) fn lag(&self, image: &Image) -> Option<Lag> {
         let mut lag: Option<Lag> = None;
         let others = image.topics().filter(|topic| {

@@ -1,7 +1,7 @@
 //! Time limits for the updates of the catalog.
 
 /// Time between two updates of the catalog, unless the upload interval is shorter.
-pub(crate) const CATALOG_LOOK_MS: u64 = 5_000;
+pub(crate) const CATALOG_UPDATE_INTERVAL_MS: u64 = 5_000;
 
 /// The longest pause between two updates, or between two attempts at a restore point.
 pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
@@ -9,4 +9,4 @@ pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
 /// Time without a complete update after which the catalog counts as stale.
 pub const CATALOG_STALE_MS: u64 = 60_000;
 
-const _: () = assert!(CATALOG_LOOK_MS <= CATALOG_PAUSE_MS_MAX);
+const _: () = assert!(CATALOG_UPDATE_INTERVAL_MS <= CATALOG_PAUSE_MS_MAX);

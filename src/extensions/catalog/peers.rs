@@ -1,7 +1,7 @@
 //! Calls between nodes about restore points and the bucket.
 
 use super::ends::RequiredOffsets;
-use super::service::{CatalogService, flush_here};
+use super::service::{CatalogService, flush_locally};
 use super::ties;
 use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How long a call about a restore point or the bucket may take.
 const BUCKET_CALL_MS: u64 = 3_000;
 
-const RETIRED: &str = "this call is no longer served";
+const RETIRED_CALL: &str = "this call is no longer served";
 
 pub(super) type Reply<T = ()> = purlin_rpc::Reply<Result<T, String>>;
 
@@ -35,18 +35,20 @@ pub(super) enum Call {
     Abandon(u64, Reply),
     /// Asks the keeper for a restore point now.
     Flush(Reply),
+    /// Asks a node whether it can reach the bucket.
     Probe(Reply),
     /// Asks the keeper to check the stored catalog.
     Verify(Reply),
-    /// Has a leader upload records before their deletion. The number says for how many milliseconds
-    /// the partitions of a topic that is being deleted refuse writes.
+    /// Asks a leader to upload records before their deletion. The number says for how many
+    /// milliseconds the partitions of a topic that is being deleted refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
-    /// Pauses commits, without waiting for those to these lagging topics. Returns the shards' ends, or
-    /// `None` if a commit is stuck.
+    /// Pauses transaction commits, except that it does not wait for commits to the given lagging
+    /// topics. Returns each shard's end offset, or `None` if a commit is stuck.
     PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
+    /// Reads which topics and group shards were committed together at these offsets of a shard.
     Ties(Led, Range<Offset>, Reply<ties::Page>),
-    /// Has a leader upload its part of a point. Returns `None` while that goes on.
+    /// Asks a leader to upload its part of a point. Returns `None` while that goes on.
     Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
     /// Asks a leader which topics are still uploading for a point.
     Uploading(u64, Reply<Vec<TopicId>>),
@@ -77,24 +79,25 @@ pub(super) async fn call<T: DeserializeOwned>(
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
 }
 
-/// Has a leader upload what is about to be deleted.
+/// Asks a leader to upload what is about to be deleted.
 pub(crate) async fn prepare_removals(
     service: &Arc<CatalogService>,
     leader: NodeId,
     removals: Vec<Removal>,
-    closed: Duration,
+    write_block: Duration,
 ) -> Result<Vec<Saving>, String> {
-    call(service, leader, |reply| Call::PrepareRemovals(removals, closed.as_millis() as u32, reply))
+    call(service, leader, |reply| Call::PrepareRemovals(removals, write_block.as_millis() as u32, reply))
         .await
 }
 
-/// Where each partition ends in the point. If one falls short, the keeper takes a point first.
+/// Returns each partition's end offset in the stored point. If one is below its required offset,
+/// the keeper takes a new point first.
 pub(crate) async fn saved_ends(
     service: &Arc<CatalogService>,
-    wanted: RequiredOffsets,
+    required: RequiredOffsets,
 ) -> Result<Vec<Offset>, String> {
     let keeper = service.metadata.image().bucket_keeper().ok_or("there is no controller")?;
-    call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await
+    call(service, keeper, |reply| Call::SavedEnds(required, reply)).await
 }
 
 impl CatalogService {
@@ -108,26 +111,26 @@ impl CatalogService {
 async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
     let transactions = service.coordinators.transactions();
     let tiering = Arc::clone(&service.tiering);
-    let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
+    let require = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
-        Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED.to_owned())),
-        Call::Save(.., reply) => reply.with(&Err(RETIRED.to_owned())),
+        Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED_CALL.to_owned())),
+        Call::Save(.., reply) => reply.with(&Err(RETIRED_CALL.to_owned())),
         Call::PauseBeside(point, led, lagging, reply) => {
             let shards = Vec::from_iter(led.iter().map(|shard| (shard.index, shard.epoch)));
             if !transactions.pause_commits(point, &shards, &lagging).await {
                 return Some(reply.with(&Ok(None)));
             }
-            let own = Arc::clone(&service);
+            let shared_service = Arc::clone(&service);
             let ends =
-                move || led.iter().map(|shard| ties::end(&own, *shard)).collect::<Result<_, _>>();
+                move || led.iter().map(|shard| ties::end(&shared_service, *shard)).collect::<Result<_, _>>();
             reply.with(&spawn::blocking("restore point", ends).await?.map(Some))
         }
         Call::Ties(shard, offsets, reply) => {
-            let own = Arc::clone(&service);
-            let read = move || ties::page(&own, shard, offsets).map_err(|error| error.to_string());
+            let shared_service = Arc::clone(&service);
+            let read = move || ties::page(&shared_service, shard, offsets).map_err(|error| error.to_string());
             reply.with(&spawn::blocking("restore point", read).await?)
         }
-        Call::ResumeCommits(point, reply) => reply.with(&unless(
+        Call::ResumeCommits(point, reply) => reply.with(&require(
             transactions.resume_commits(point),
             "reading the offsets takes longer than commits may wait",
         )),
@@ -143,17 +146,17 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
             let follow = |(point, topic)| tiering.points().follow(point, topic);
             reply.with(&Ok(jobs.into_iter().map(follow).collect()))
         }
-        Call::PrepareRemovals(removals, closed_ms, reply) => {
+        Call::PrepareRemovals(removals, write_block_ms, reply) => {
             let prepare = move || {
                 removals
                     .into_iter()
-                    .map(|removal| tiering.prepare_removal(removal, closed_ms))
+                    .map(|removal| tiering.prepare_removal(removal, write_block_ms))
                     .collect()
             };
             reply.with(&Ok(spawn::blocking("removals", prepare).await?))
         }
-        Call::SavedEnds(wanted, reply) => {
-            let ends = service.shared.stored.extend_to(&wanted, flush_here(&service)).await;
+        Call::SavedEnds(required, reply) => {
+            let ends = service.shared.stored.extend_to(&required, flush_locally(&service)).await;
             reply.with(&Ok(ends))
         }
         Call::Abandon(point, reply) => {
@@ -165,7 +168,7 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {
-            reply.with(&unless(flush_here(&service).await, "no restore point was taken"))
+            reply.with(&require(flush_locally(&service).await, "no restore point was taken"))
         }
         Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|error| error.to_string())),
     })

@@ -3,7 +3,7 @@
 
 use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
 use super::failure::Failure;
-use super::laggards::Laggards;
+use super::laggards::LaggingTopics;
 use super::peers::{Call, call};
 use super::service::CatalogService;
 use super::slow::{Orders, SlowTopics};
@@ -23,17 +23,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A pause of commits that exceeds `COMMIT_PAUSE_FREE_MS` must be followed by this many times the
-/// excess without a pause.
+/// If commits were paused for longer than `COMMIT_PAUSE_FREE_MS`, they must then run for this many
+/// times the excess.
 const COMMIT_PAUSE_FACTOR: u32 = 20;
 const COMMIT_PAUSE_FREE_MS: u64 = 100;
 /// The most cuts in a row that are abandoned because a group's next records were deleted before
 /// their upload.
 const OVERTAKEN_CUTS_MAX: u32 = 2;
 
-/// The time owed to commits is divided by this for one rest, so that one slow cut does not stop the
-/// points for long.
-const INSTALMENTS: u32 = 4;
+/// The delay that past commit pauses require is divided by this for each attempt, so that one slow
+/// cut does not stop the points for long.
+const COMMIT_PAUSE_INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
 #[derive(Clone, Copy)]
@@ -45,36 +45,36 @@ pub(super) struct CatalogInputs<'a> {
 }
 
 /// A cut whose records are still being uploaded.
-struct Pending {
+struct PendingPoint {
     point: Point,
     leaders: Leaders,
     orders: Orders,
     begun: Instant,
     /// Whether the last point is known to come from this copy of the cluster.
-    continues: bool,
+    continues_last_point: bool,
     /// Whether the next point could leave topics out.
     allows_lag: bool,
 }
 
 /// The keeper's state for taking one restore point after another.
 #[derive(Default)]
-pub(super) struct PointTaker {
-    pending: Option<Pending>,
+pub(super) struct PointScheduler {
+    pending: Option<PendingPoint>,
     /// The earliest time of the next attempt, so that commits and the cleaner can run in between.
-    rests_until: Option<Instant>,
+    next_attempt_at: Option<Instant>,
     /// When commits will have run long enough to make up for all pauses so far.
-    repaid: Option<Instant>,
+    pauses_compensated_at: Option<Instant>,
     /// Why the last attempt failed.
     failure: Option<Failure>,
-    overtaken: u32,
+    overtaken_cuts: u32,
     /// Whether a point was begun, and none has been completed since.
-    is_owed: bool,
+    has_unfinished_point: bool,
     /// When a point was last taken before its time, because it needed no upload.
-    early: Option<Instant>,
-    laggards: Laggards,
+    last_early_point_at: Option<Instant>,
+    lagging_topics: LaggingTopics,
     slow: SlowTopics,
     /// A message that names the slow topics that the points leave out.
-    backlog: Option<String>,
+    slow_topics_message: Option<String>,
     /// The id of the last point that is known to be in the bucket.
     stored: u64,
     /// The topics that the latest point leaves out, and why.
@@ -170,8 +170,8 @@ impl PointInputs<'_> {
     }
 }
 
-impl PointTaker {
-    pub(super) fn note_stored(&mut self, catalog: &Catalog) {
+impl PointScheduler {
+    pub(super) fn record_stored(&mut self, catalog: &Catalog) {
         self.stored = catalog.point.as_ref().map_or(0, |point| point.id);
     }
 
@@ -191,11 +191,11 @@ impl PointTaker {
 
     /// Why the points leave out some topics.
     pub(super) fn lag(&self) -> Option<String> {
-        self.lag.as_ref().map(Lag::describe).or_else(|| self.backlog.clone())
+        self.lag.as_ref().map(Lag::describe).or_else(|| self.slow_topics_message.clone())
     }
 
-    /// Whether the bucket may have snapshots that only a later point will name.
-    pub(super) fn has_unnamed_uploads(&self) -> bool {
+    /// Whether the bucket may have snapshots that only a later point will reference.
+    pub(super) fn has_unreferenced_uploads(&self) -> bool {
         self.slow.has_uploads()
     }
 
@@ -203,20 +203,20 @@ impl PointTaker {
     pub(super) async fn step(
         &mut self,
         service: &Arc<CatalogService>,
-        look: CatalogInputs<'_>,
+        inputs: CatalogInputs<'_>,
         catalog: &mut Catalog,
-        busy: &mut Duration,
+        busy_time: &mut Duration,
     ) {
         self.follow_slow_topics(service).await;
         if self.pending.is_none()
-            && (look.is_requested || self.rests_until.is_none_or(|until| until <= Instant::now()))
+            && (inputs.is_requested || self.next_attempt_at.is_none_or(|until| until <= Instant::now()))
         {
             let begun = Instant::now();
-            self.failure = self.begin(service, look, catalog).await.err();
+            self.failure = self.begin(service, inputs, catalog).await.err();
             if let Some(cause) = &self.failure {
-                self.laggards.note_failure(cause);
+                self.lagging_topics.record_failure(cause);
             }
-            *busy += if self.failure.is_none() && self.pending.is_none() {
+            *busy_time += if self.failure.is_none() && self.pending.is_none() {
                 begun.elapsed()
             } else {
                 Duration::ZERO
@@ -225,7 +225,7 @@ impl PointTaker {
         let Some(pending) = self.pending.take() else { return };
         match self.complete(service, &pending).await.map_err(Failure::Other) {
             Ok(None) => {
-                if self.set_slow_topics_aside(service, look.image, &pending).await {
+                if self.defer_slow_topics(service, inputs.image, &pending).await {
                     pending.leaders.abandon(service, pending.point.id).await;
                     self.failure = Some("some topics upload too slowly".to_owned().into());
                 } else {
@@ -233,36 +233,36 @@ impl PointTaker {
                 }
             }
             Ok(Some(point)) => {
-                self.slow.note_point(&pending.orders);
-                self.laggards.note_success(&point);
+                self.slow.record_point(&pending.orders);
+                self.lagging_topics.record_success(&point);
                 self.lag.clone_from(&point.lag);
                 if let Some(last) = &catalog.point {
                     catalog.history.push(
                         ClusterId(rng::id_bytes()),
                         last,
                         &point,
-                        pending.continues,
+                        pending.continues_last_point,
                     );
                 }
-                catalog.set_point(point, pending.continues);
+                catalog.set_point(point, pending.continues_last_point);
             }
             Err(cause) => {
                 pending.leaders.abandon(service, pending.point.id).await;
-                self.rest(pending.begun.elapsed());
-                self.laggards.note_failure(&cause);
+                self.delay_next_attempt(pending.begun.elapsed());
+                self.lagging_topics.record_failure(&cause);
                 self.failure = Some(cause);
             }
         }
     }
 
     /// Returns whether to abandon the point in favour of one without the topics that still upload.
-    async fn set_slow_topics_aside(
+    async fn defer_slow_topics(
         &mut self,
         service: &Arc<CatalogService>,
         image: &Image,
-        pending: &Pending,
+        pending: &PendingPoint,
     ) -> bool {
-        let Pending { point, orders, begun, allows_lag, .. } = pending;
+        let PendingPoint { point, orders, begun, allows_lag, .. } = pending;
         let interval = upload_interval(service, image);
         if !*allows_lag || begun.elapsed() < SlowTopics::min_wait(interval) {
             return false;
@@ -271,7 +271,7 @@ impl PointTaker {
         // The next step notices a leader that fails.
         let Ok(running) = try_join_all(orders.keys().map(query)).await else { return false };
         let running = running.into_iter().flatten().collect_tree();
-        if !self.slow.set_aside(point.id, orders, &running, *begun..Instant::now(), interval) {
+        if !self.slow.defer(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
         }
         // The leaders must learn to keep these uploads before the point is abandoned.
@@ -283,8 +283,8 @@ impl PointTaker {
     async fn follow_slow_topics(&mut self, service: &Arc<CatalogService>) {
         let image = service.metadata.image();
         let is_led = |led: Led| {
-            let decided = image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
-            decided.is_some_and(|decided| decided.leader_epoch == led.epoch)
+            let partition_state = image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
+            partition_state.is_some_and(|partition_state| partition_state.leader_epoch == led.epoch)
         };
         let is_saved = |id| image.topic_by_id(id).is_some_and(|topic| image.uses_bucket(topic));
         self.slow.retain(is_led, is_saved);
@@ -296,15 +296,15 @@ impl PointTaker {
         for ((node, jobs), outcomes) in jobs.iter().zip(join_all(calls).await) {
             for ((_, topic), outcome) in jobs.iter().zip(outcomes.unwrap_or_default()) {
                 if let Some(outcome) = outcome {
-                    self.slow.note_outcome(*node, *topic, outcome, Instant::now());
+                    self.slow.record_outcome(*node, *topic, outcome, Instant::now());
                 }
             }
         }
     }
 
-    fn rest(&mut self, time: Duration) {
+    fn delay_next_attempt(&mut self, time: Duration) {
         let until = Instant::now() + time.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
-        self.rests_until = self.rests_until.max(Some(until));
+        self.next_attempt_at = self.next_attempt_at.max(Some(until));
     }
 
     /// Delays the next attempt in proportion to how long this one paused commits.
@@ -312,30 +312,30 @@ impl PointTaker {
         let now = Instant::now();
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
         let earlier =
-            self.repaid.map_or(Duration::ZERO, |repaid| repaid.saturating_duration_since(now));
+            self.pauses_compensated_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let excess = pause.saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS));
-        let owed = (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * INSTALMENTS);
-        self.repaid = Some(now + owed);
-        self.rest(owed / INSTALMENTS);
+        let total_delay = (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * COMMIT_PAUSE_INSTALMENTS);
+        self.pauses_compensated_at = Some(now + total_delay);
+        self.delay_next_attempt(total_delay / COMMIT_PAUSE_INSTALMENTS);
     }
 
     async fn begin(
         &mut self,
         service: &Arc<CatalogService>,
-        look: CatalogInputs<'_>,
+        inputs: CatalogInputs<'_>,
         catalog: &mut Catalog,
     ) -> Result<(), Failure> {
-        let CatalogInputs { image, has_all_groups, is_requested } = look;
+        let CatalogInputs { image, has_all_groups, is_requested } = inputs;
         let interval = upload_interval(service, image);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
-        self.laggards.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
+        self.lagging_topics.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
         let last = catalog.point.clone().filter(|point| is_own_point(point, committed));
-        // A point of another history has no cut that a lagging topic could keep.
+        // A point from another copy of the cluster has no offsets that a lagging topic could keep.
         let allows_lag = last.is_some() == catalog.point.is_some();
-        let mut lag = last.as_ref().and_then(|_| self.laggards.lag(image));
+        let mut lag = last.as_ref().and_then(|_| self.lagging_topics.lag(image));
         let mut unsaved = BTreeSet::new();
-        self.backlog = None;
+        self.slow_topics_message = None;
         let slow = BTreeSet::of(self.slow.topics().filter(|_| allows_lag));
         let slow = Vec::from_iter(saved_topics(image).filter(|topic| slow.contains(&topic.id)));
         if let Some(first) = slow.first() {
@@ -344,7 +344,7 @@ impl PointTaker {
                 count => format!("and {count} more are"),
             };
             let cause =
-                self.backlog.insert(format!("{} {others} still uploading a backlog", first.name));
+                self.slow_topics_message.insert(format!("{} {others} still uploading a backlog", first.name));
             for topic in slow {
                 if last.as_ref().is_some_and(|last| last.can_hold_back(topic.id)) {
                     lag.get_or_insert_default().add(topic.id, topic.name.as_str(), cause);
@@ -355,59 +355,59 @@ impl PointTaker {
         }
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
-        let basis = PointInputs { service, image, leaders, last, lag, slow: &self.slow };
-        let leaders = &basis.leaders;
-        let poll = basis.leaders.poll(service, None).await?;
+        let point_inputs = PointInputs { service, image, leaders, last, lag, slow: &self.slow };
+        let leaders = &point_inputs.leaders;
+        let poll = point_inputs.leaders.poll(service, None).await?;
         if let Some(last) =
-            basis.last.as_ref().filter(|point| !self.is_owed && point.id == committed)
+            point_inputs.last.as_ref().filter(|point| !self.has_unfinished_point && point.id == committed)
         {
-            let now = basis.draft(0, catalog, &poll, &BTreeSet::new());
-            self.lag.clone_from(&now.lag);
-            let lags = |topic| now.lag.as_ref().is_some_and(|lag| lag.has_topic(topic));
+            let draft = point_inputs.draft(0, catalog, &poll, &BTreeSet::new());
+            self.lag.clone_from(&draft.lag);
+            let lags = |topic| draft.lag.as_ref().is_some_and(|lag| lag.has_topic(topic));
             let rows = Vec::from_iter(
                 poll.iter().filter(|(led, _)| !lags(led.topic)).map(|(_, (_, row))| row),
             );
             let wants_check = rows.iter().any(|row| row.wants_check);
             let is_late =
                 Duration::from_millis(catalog.taken_ms.0.abs_diff(last.taken_ms.0)) >= interval;
-            let is_free = rows.iter().all(|row| row.is_saved);
+            let needs_no_upload = rows.iter().all(|row| row.is_saved);
             let is_due = is_requested
                 || is_late
-                || now.is_urgent(last, catalog)
-                || (is_free && !now.has_same_topics(last));
+                || draft.is_urgent(last, catalog)
+                || (needs_no_upload && !draft.has_same_topics(last));
             // Without this limit, a group that reads old records would cause a point at every
             // update.
-            let is_early = is_free && self.early.is_none_or(|early| early.elapsed() >= interval);
-            if !wants_check && (now.repeats(last) || !(is_due || is_early)) {
-                self.laggards.note_success(&now);
+            let is_early = needs_no_upload && self.last_early_point_at.is_none_or(|at| at.elapsed() >= interval);
+            if !wants_check && (draft.repeats(last) || !(is_due || is_early)) {
+                self.lagging_topics.record_success(&draft);
                 return Ok(());
             }
-            self.early = if is_due || wants_check { self.early } else { Some(Instant::now()) };
+            self.last_early_point_at = if is_due || wants_check { self.last_early_point_at } else { Some(Instant::now()) };
         }
         if !leaders.is_empty() && !has_all_groups {
             return Err("a group coordinator is unavailable".to_owned().into());
         }
-        let id = new_id(basis.last.as_ref(), self.stored);
+        let id = new_id(point_inputs.last.as_ref(), self.stored);
         let begun = Instant::now();
-        self.is_owed = true;
+        self.has_unfinished_point = true;
         let cut = leaders.cut(service, id).await;
         let pause = begun.elapsed();
-        let drafted = basis.point(id, catalog, cut).await;
+        let drafted = point_inputs.point(id, catalog, cut).await;
         if drafted.is_err() {
             leaders.abandon(service, id).await;
         }
-        let leaders = basis.leaders;
-        let continues = basis.last.is_some();
+        let leaders = point_inputs.leaders;
+        let continues_last_point = point_inputs.last.is_some();
         self.delay_after_commit_pause(pause);
         let (point, orders) = drafted?;
-        self.pending = Some(Pending { point, leaders, orders, begun, continues, allows_lag });
+        self.pending = Some(PendingPoint { point, leaders, orders, begun, continues_last_point, allows_lag });
         Ok(())
     }
 
     async fn complete(
         &mut self,
         service: &Arc<CatalogService>,
-        pending: &Pending,
+        pending: &PendingPoint,
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
         let calls = pending.orders.iter().map(|(node, orders)| {
@@ -428,18 +428,18 @@ impl PointTaker {
         }
         // A group that retention keeps overtaking must not prevent all points.
         if point.overtaken_groups() > pending.point.overtaken_groups()
-            && self.overtaken < OVERTAKEN_CUTS_MAX
+            && self.overtaken_cuts < OVERTAKEN_CUTS_MAX
         {
-            self.overtaken += 1;
+            self.overtaken_cuts += 1;
             return Err("records that a group needs are deleted before their upload".to_owned());
         }
-        self.overtaken = 0;
+        self.overtaken_cuts = 0;
         service
             .metadata
             .change_bucket(Change::Point(point.id))
             .await
             .map_err(|error| error.to_string())?;
-        self.is_owed = false;
+        self.has_unfinished_point = false;
         Ok(Some(point))
     }
 }

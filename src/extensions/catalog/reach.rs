@@ -8,24 +8,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The time between two probes of a failing bucket. `PROBE_REST_MS` follows one that succeeded.
+/// The time between two probes of a failing bucket. `PROBE_BACKOFF_MS` follows one that succeeded.
 const PROBE_MS: u64 = 3_000;
-const PROBE_REST_MS: u64 = 30_000;
+const PROBE_BACKOFF_MS: u64 = 30_000;
 /// Probes in a row that have to fail, or to succeed, before leaders move.
 const PROBES_NEEDED: u32 = 2;
 
+/// Probes the bucket while it seems to fail, and records in the metadata whether this node is cut
+/// off from it.
 pub(super) async fn watch(service: &Arc<CatalogService>) {
     let node = service.node;
     let mut streak = 0;
     let mut errors = 0;
     loop {
         sleep(Duration::from_millis(PROBE_MS)).await;
-        let (is_recorded, can_yield) = {
+        let (is_recorded, has_other_brokers) = {
             let image = service.metadata.image();
             let state = image.state();
             (state.bucket().is_cut_off(node), state.broker_count() > 1)
         };
-        if !(is_recorded || (can_yield && is_bucket_failing(service, &mut errors))) {
+        if !(is_recorded || (has_other_brokers && is_bucket_failing(service, &mut errors))) {
             streak = 0;
             continue;
         }
@@ -47,7 +49,7 @@ pub(super) async fn watch(service: &Arc<CatalogService>) {
             purlin_base::warn!(is_cut_off, cause, "this node's access to the bucket has changed");
             streak = 0;
         } else if cause.is_none() && !is_recorded {
-            sleep(Duration::from_millis(PROBE_REST_MS)).await;
+            sleep(Duration::from_millis(PROBE_BACKOFF_MS)).await;
         }
     }
 }
@@ -61,7 +63,7 @@ fn is_bucket_failing(service: &CatalogService, errors: &mut u64) -> bool {
             .shared
             .updates
             .get()
-            .is_some_and(|backlog| backlog.0 > Duration::from_millis(PROBE_MS))
+            .is_some_and(|problem| problem.0 > Duration::from_millis(PROBE_MS))
 }
 
 async fn other_node_reaches_bucket(service: &Arc<CatalogService>) -> bool {

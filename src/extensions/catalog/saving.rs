@@ -4,7 +4,7 @@ use super::peers::{prepare_removals, saved_ends};
 use super::service::CatalogService;
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
-use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_broker::kafka::tiered_storage::{Removal, Saver};
 use purlin_metadata::Image;
 use purlin_metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
@@ -22,16 +22,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const COMMIT_TIME: Duration = Duration::from_secs(2);
 
 /// Where partitions end in the stored restore point.
-pub type SavedEnds = BTreeMap<(TopicId, PartitionIndex), Offset>;
+pub type SavedEnds = BTreeMap<PartitionId, Offset>;
 
 impl Saver for CatalogService {
     fn save(
         self: Arc<Self>,
         mut removals: Vec<Removal>,
-        within: Duration,
+        time_limit: Duration,
     ) -> BoxFuture<'static, Receipts> {
         let image = self.metadata.image();
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + time_limit;
         let is_enabled = self.tiering.saves_deletions(&image);
         let deleted = if self.tiering.keeps_receipts(&image) {
             topics_known_to_bucket(&image, &removals)
@@ -42,7 +42,7 @@ impl Saver for CatalogService {
         Box::pin(async move {
             let states =
                 removals.into_iter().map(|removal| (removal, Saving::Blocked(Obstacle::NoLeader)));
-            let mut job = Job {
+            let mut job = SaveJob {
                 service: self,
                 deadline,
                 states: states.collect_tree(),
@@ -62,31 +62,31 @@ impl Saver for CatalogService {
 fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
-    let found = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {
+    let in_bucket = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {
         image.topic_by_id(removal.topic).is_some_and(|topic| {
             image.uses_bucket(topic)
                 || topic.bounds(removal.index).generation() > 0
                 || names.contains(topic.name.as_str())
         })
     });
-    found.map(|removal| removal.topic).collect_tree()
+    in_bucket.map(|removal| removal.topic).collect_tree()
 }
 
 /// The removals of one request.
-struct Job {
+struct SaveJob {
     service: Arc<CatalogService>,
     deadline: Instant,
     states: BTreeMap<Removal, Saving>,
     ends: SavedEnds,
 }
 
-impl Job {
+impl SaveJob {
     /// Each round asks about all partitions, because a new leader accepts writes again.
     async fn run(&mut self) {
         let mut pause = PAUSE_MIN;
         loop {
             self.query_leaders().await;
-            if self.obstacles().all(|(_, obstacle)| obstacle.is_lasting()) {
+            if self.unsaved_removals().all(|(_, cause)| cause.is_lasting()) {
                 return;
             }
             self.query_keeper().await;
@@ -106,11 +106,11 @@ impl Job {
                 by_leader.entry(leader).or_default().push(*removal);
             }
         }
-        let closed = self.deadline.saturating_duration_since(Instant::now()) + COMMIT_TIME;
+        let write_block = self.deadline.saturating_duration_since(Instant::now()) + COMMIT_TIME;
         let calls = by_leader.into_iter().map(|(leader, removals)| async move {
-            let states = prepare_removals(service, leader, removals.clone(), closed).await;
-            let silent = || vec![Saving::Blocked(Obstacle::NoLeader); removals.len()];
-            let states = states.unwrap_or_else(|_| silent());
+            let states = prepare_removals(service, leader, removals.clone(), write_block).await;
+            let no_response = || vec![Saving::Blocked(Obstacle::NoLeader); removals.len()];
+            let states = states.unwrap_or_else(|_| no_response());
             removals.into_iter().zip(states)
         });
         let responses = join_all(calls).await;
@@ -118,27 +118,27 @@ impl Job {
     }
 
     async fn query_keeper(&mut self) {
-        let wanted =
+        let required =
             Vec::from_iter(self.states.iter().filter_map(|(removal, state)| match *state {
                 Saving::NeedsPoint(end) if !self.is_in_point(removal, end) => {
                     Some((removal.topic, removal.index, end))
                 }
                 _ => None,
             }));
-        let ends = ends_in_point(&self.service, wanted).await;
+        let ends = ends_in_point(&self.service, required).await;
         self.ends.extend(ends);
     }
 
     fn is_in_point(&self, removal: &Removal, end: Offset) -> bool {
-        self.ends.get(&(removal.topic, removal.index)).is_some_and(|saved| *saved >= end)
+        self.ends.get(&PartitionId::new(removal.topic, removal.index)).is_some_and(|saved| *saved >= end)
     }
 
-    fn obstacles(&self) -> impl Iterator<Item = (Removal, Obstacle)> {
+    fn unsaved_removals(&self) -> impl Iterator<Item = (Removal, Obstacle)> {
         self.states.iter().filter_map(|(removal, state)| match *state {
             Saving::Done => None,
             Saving::NeedsPoint(end) if self.is_in_point(removal, end) => None,
             Saving::NeedsPoint(_) => Some((*removal, Obstacle::RestorePoint)),
-            Saving::Blocked(obstacle) => Some((*removal, obstacle)),
+            Saving::Blocked(cause) => Some((*removal, cause)),
         })
     }
 
@@ -148,56 +148,58 @@ impl Job {
         let at = self.service.clock.now();
         let awaited = BTreeSet::of(self.states.keys().map(|removal| removal.topic));
         let unsaved = self
-            .obstacles()
-            .map(|(removal, obstacle)| (removal.topic, Coverage::Unsaved(removal.index, obstacle)));
+            .unsaved_removals()
+            .map(|(removal, cause)| (removal.topic, Coverage::Unsaved(removal.index, cause)));
         let others = deleted.iter().map(|id| {
             (*id, if awaited.contains(id) { Coverage::Saved } else { Coverage::Skipped })
         });
-        let mut all = Receipts::new();
+        let mut receipts = Receipts::new();
         for (id, coverage) in unsaved.chain(others) {
             let Some(topic) = image.topic_by_id(id) else { continue };
             let name = topic.name.clone();
             let created = topic.created_at;
             let deletes_topic = deleted.contains(&id);
-            all.entry(id).or_insert(Receipt { name, created, coverage, deletes_topic, at });
+            receipts.entry(id).or_insert(Receipt { name, created, coverage, deletes_topic, at });
         }
-        all
+        receipts
     }
 }
 
-/// Returns where these partitions end in the stored point, after a new point if it fell short. The
-/// result is empty if the keeper cannot tell, which health reports separately.
+/// Returns these partitions' end offsets in the stored point. The keeper first takes a new point if
+/// one is too low. The result is empty if the keeper cannot respond, which health reports
+/// separately.
 async fn ends_in_point(
     service: &Arc<CatalogService>,
-    wanted: Vec<(TopicId, PartitionIndex, Offset)>,
+    required: Vec<(TopicId, PartitionIndex, Offset)>,
 ) -> SavedEnds {
-    if wanted.is_empty() {
+    if required.is_empty() {
         return SavedEnds::new();
     }
-    let ends = saved_ends(service, wanted.clone()).await.unwrap_or_default();
-    wanted
+    let ends = saved_ends(service, required.clone()).await.unwrap_or_default();
+    required
         .into_iter()
         .zip(ends)
-        .map(|((topic, index, _), end)| ((topic, index), end))
+        .map(|((topic, index, _), end)| (PartitionId::new(topic, index), end))
         .collect_tree()
 }
 
-/// How far retention may go in the led partitions that have snapshots; `None` if it need not wait.
-/// It causes no restore point: the next one lets retention go on.
+/// Returns the offset up to which retention may delete, for each partition with snapshots that this
+/// node leads. `None` means that there is no limit. This requests no restore point, so the limits
+/// advance with the next regular one.
 pub async fn retention_limits(
     service: &Arc<CatalogService>,
     is_disk_full: bool,
 ) -> Option<SavedEnds> {
     let image = service.metadata.image();
-    let mut wanted = Vec::new();
+    let mut required = Vec::new();
     service.tiering.saves_deletions(&image).then_some(())?;
     for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
         let led = topic.partitions().filter(|(_, state)| state.leader == Some(service.node));
-        wanted.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
+        required.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
     }
-    if !wanted.is_empty() && is_disk_full {
+    if !required.is_empty() && is_disk_full {
         purlin_base::warn!("the disk is full, so retention does not wait for restore points");
         return None;
     }
-    Some(ends_in_point(service, wanted).await)
+    Some(ends_in_point(service, required).await)
 }

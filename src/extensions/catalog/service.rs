@@ -47,15 +47,18 @@ impl Deref for CatalogService {
 #[derive(Debug, Default)]
 pub struct Shared {
     /// Whether the next update has to check the stored catalog.
-    pub(super) is_unverified: AtomicBool,
+    pub(super) needs_verification: AtomicBool,
     pub(super) stored: StoredPoint,
-    pub updates: Backlog,
-    pub points: Backlog,
-    pub removals: Backlog,
+    /// Why updates of the catalog fail.
+    pub updates: OngoingProblem,
+    /// Why restore points are late, or leave out topics.
+    pub points: OngoingProblem,
+    /// Why unused snapshots cannot be deleted.
+    pub removals: OngoingProblem,
     /// Instructions for loading the records that only an earlier snapshot still has.
-    pub last_copies: Backlog,
+    pub last_copies: OngoingProblem,
     /// Why this node alone cannot use the bucket.
-    pub reach: Backlog,
+    pub reach: OngoingProblem,
     /// How many updates were requested.
     pub(super) requested: watch::Sender<u64>,
     /// How many of those have ended, and whether the last succeeded.
@@ -63,19 +66,19 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Has the keeper check the stored catalog, and replace a damaged one.
+    /// Makes the keeper check the stored catalog, and replace a damaged one.
     pub fn mark_unverified(&self) {
-        self.is_unverified.store(true, Ordering::Relaxed);
+        self.needs_verification.store(true, Ordering::Relaxed);
     }
 }
 
 /// An ongoing problem: since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
-pub struct Backlog {
+pub struct OngoingProblem {
     since: Mutex<Option<(Instant, String)>>,
 }
 
-impl Backlog {
+impl OngoingProblem {
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
         self.since.lock()
     }
@@ -89,9 +92,9 @@ impl Backlog {
     }
 
     pub(super) fn end(&self, problem: Option<String>) {
-        let mut backlog = self.lock();
-        let since = backlog.take().map_or_else(Instant::now, |(since, _)| since);
-        *backlog = problem.map(|problem| (since, problem));
+        let mut current = self.lock();
+        let since = current.take().map_or_else(Instant::now, |(since, _)| since);
+        *current = problem.map(|problem| (since, problem));
     }
 }
 
@@ -103,7 +106,7 @@ pub(super) fn settings_if_keeper(service: &CatalogService) -> Option<TierSetting
         .then(|| image.tier_settings(node, &service.statics()))
 }
 
-/// The metadata with all that was committed before the call.
+/// Returns a metadata image that has every entry committed before the call.
 pub(super) async fn current_image(service: &CatalogService) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
     let barrier = service.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
@@ -111,14 +114,14 @@ pub(super) async fn current_image(service: &CatalogService) -> Result<Arc<Image>
 }
 
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
-pub(super) async fn flush_here(service: &CatalogService) -> bool {
+pub(super) async fn flush_locally(service: &CatalogService) -> bool {
     let Some(settings) = settings_if_keeper(service) else { return false };
     let Shared { requested, done, .. } = &service.shared;
     requested.send_modify(|count| *count += 1);
-    let ticket = *requested.borrow();
+    let request_number = *requested.borrow();
     let mut done = done.subscribe();
     tokio::select! {
-        ended = done.wait_for(|outcome| outcome.0 >= ticket) => ended.is_ok_and(|outcome| outcome.1),
+        ended = done.wait_for(|outcome| outcome.0 >= request_number) => ended.is_ok_and(|outcome| outcome.1),
         () = keeper_term_ended(service, &settings) => false,
     }
 }

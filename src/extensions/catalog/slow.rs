@@ -1,10 +1,10 @@
 //! Decides which topics upload for too long to be waited for, and keeps what they upload until a
 //! later point includes them. It does no I/O.
 //!
-//! Invariant: no upload is wasted. A topic that is set aside finishes its uploads, and the next point
-//! that has the topic continues from them.
+//! Invariant: no upload is wasted. A topic that is deferred finishes its uploads, and the next
+//! point that has the topic continues from them.
 
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId, TopicId};
 use purlin_tiering::{Copied, Led, Order, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,17 +12,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a point waits for a topic, beyond the upload interval.
-const WAIT: Duration = Duration::from_secs(20);
+const EXTRA_WAIT: Duration = Duration::from_secs(20);
 
 /// A topic whose last uploads took at most this many usual waits gets twice that duration for the
 /// next. A topic that is always a little slow thus gets into points, while a long backlog does not
 /// lengthen the wait.
-const WAITS_MAX: u32 = 4;
+const WAIT_FACTOR_MAX: u32 = 4;
 
 pub(super) type Orders = BTreeMap<NodeId, Vec<Order>>;
 
 /// One leader's uploads of a topic, for a point that has been given up.
-struct Job {
+struct DeferredUpload {
     point: u64,
     begun: Instant,
     partitions: Vec<Led>,
@@ -30,10 +30,10 @@ struct Job {
 
 #[derive(Default)]
 pub(super) struct SlowTopics {
-    /// The uploads that were set aside and are still running.
-    jobs: BTreeMap<(NodeId, TopicId), Job>,
+    /// The uploads that were deferred and are still running.
+    jobs: BTreeMap<(NodeId, TopicId), DeferredUpload>,
     /// The uploads that have finished, but are in no point yet.
-    uploaded: BTreeMap<(TopicId, PartitionIndex), Copied>,
+    uploaded: BTreeMap<PartitionId, Copied>,
     /// How long each topic's last job took, until a point has the topic.
     durations: BTreeMap<TopicId, Duration>,
 }
@@ -41,12 +41,12 @@ pub(super) struct SlowTopics {
 impl SlowTopics {
     /// The least time that a point waits for a topic.
     pub(super) fn min_wait(interval: Duration) -> Duration {
-        interval.saturating_add(WAIT)
+        interval.saturating_add(EXTRA_WAIT)
     }
 
-    /// Sets the `running` topics of a point aside, and returns whether it did. It does not while one of
-    /// them has time left, or if no other topic would gain.
-    pub(super) fn set_aside(
+    /// Defers the topics that are still `running` for a point, and returns whether it did. Nothing
+    /// is deferred while one of them has time left, or if the point has no other topic.
+    pub(super) fn defer(
         &mut self,
         point: u64,
         orders: &Orders,
@@ -54,10 +54,10 @@ impl SlowTopics {
         waited: Range<Instant>,
         interval: Duration,
     ) -> bool {
-        let usual = Self::min_wait(interval);
+        let min_wait = Self::min_wait(interval);
         let is_overdue = |topic| {
-            let last = self.durations.get(topic).filter(|last| **last / WAITS_MAX <= usual);
-            waited.end - waited.start >= last.map_or(usual, |last| usual.max(*last * 2))
+            let last = self.durations.get(topic).filter(|last| **last / WAIT_FACTOR_MAX <= min_wait);
+            waited.end - waited.start >= last.map_or(min_wait, |last| min_wait.max(*last * 2))
         };
         let is_slow = |order: &Order| running.contains(&order.led.topic);
         if running.is_empty()
@@ -68,7 +68,7 @@ impl SlowTopics {
         }
         for (node, orders) in orders {
             for Order { led, .. } in orders.iter().filter(|order| is_slow(order)) {
-                let new = Job { point, begun: waited.start, partitions: Vec::new() };
+                let new = DeferredUpload { point, begun: waited.start, partitions: Vec::new() };
                 self.jobs.entry((*node, led.topic)).or_insert(new).partitions.push(*led);
             }
         }
@@ -91,7 +91,7 @@ impl SlowTopics {
 
     /// Records the end of a job. A failure is dropped: the next point orders the uploads again, and
     /// reports the failure if it recurs.
-    pub(super) fn note_outcome(
+    pub(super) fn record_outcome(
         &mut self,
         node: NodeId,
         topic: TopicId,
@@ -102,7 +102,7 @@ impl SlowTopics {
         self.durations.insert(topic, now - job.begun);
         for (led, mut copied) in job.partitions.iter().zip(outcome.unwrap_or_default()) {
             self.carry_over(*led, &mut copied);
-            self.uploaded.insert((topic, led.index), copied);
+            self.uploaded.insert(PartitionId::new(topic, led.index), copied);
         }
     }
 
@@ -115,16 +115,16 @@ impl SlowTopics {
         self.jobs.retain(|(_, topic), job| {
             is_saved(*topic) && job.partitions.iter().all(|led| is_led(*led))
         });
-        self.uploaded.retain(|(topic, _), _| is_saved(*topic));
+        self.uploaded.retain(|id, _| is_saved(id.topic_id));
         self.durations.retain(|topic, _| is_saved(*topic));
     }
 
     /// What has been uploaded of a partition since a point last had it.
     pub(super) fn uploaded(&self, led: Led) -> Option<&Copied> {
-        self.uploaded.get(&(led.topic, led.index))
+        self.uploaded.get(&PartitionId::new(led.topic, led.index))
     }
 
-    /// Adds what the earlier uploads have found to the result of the next.
+    /// Copies the gaps and losses that earlier uploads found into the result of the next upload.
     pub(super) fn carry_over(&self, led: Led, copied: &mut Copied) {
         if let Some(earlier) = self.uploaded(led) {
             copied.has_gaps |= earlier.has_gaps;
@@ -133,14 +133,14 @@ impl SlowTopics {
     }
 
     /// Forgets the earlier uploads that a completed point with these orders now includes.
-    pub(super) fn note_point(&mut self, orders: &Orders) {
+    pub(super) fn record_point(&mut self, orders: &Orders) {
         for Order { led, .. } in orders.values().flatten() {
-            self.uploaded.remove(&(led.topic, led.index));
+            self.uploaded.remove(&PartitionId::new(led.topic, led.index));
             self.durations.remove(&led.topic);
         }
     }
 
-    /// Whether the bucket may have snapshots that no point names yet.
+    /// Whether the bucket may have snapshots that no point references yet.
     pub(super) fn has_uploads(&self) -> bool {
         !(self.jobs.is_empty() && self.uploaded.is_empty())
     }
@@ -149,7 +149,7 @@ impl SlowTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use purlin_base::types::LeaderEpoch;
+    use purlin_base::types::{LeaderEpoch, PartitionIndex};
     use purlin_base::types::point::{OffsetSnapshot, Saved};
 
     const NODE: NodeId = NodeId(1);
@@ -166,10 +166,10 @@ mod tests {
         Orders::from([(NODE, vec![order(LARGE), order(SMALL)])])
     }
 
-    fn set_aside(slow: &mut SlowTopics, running: &[TopicId], seconds: u64) -> bool {
+    fn defer(slow: &mut SlowTopics, running: &[TopicId], seconds: u64) -> bool {
         let running = running.iter().copied().collect();
         let interval = Duration::from_secs(60);
-        slow.set_aside(7, &orders(), &running, at(0)..at(seconds), interval)
+        slow.defer(7, &orders(), &running, at(0)..at(seconds), interval)
     }
 
     fn at(seconds: u64) -> Instant {
@@ -180,9 +180,9 @@ mod tests {
     #[test]
     fn a_point_waits_for_usual_uploads_and_for_a_link_that_is_slow_for_all() {
         let mut slow = SlowTopics::default();
-        assert!(!set_aside(&mut slow, &[LARGE], 79));
-        assert!(!set_aside(&mut slow, &[], 1_000));
-        assert!(!set_aside(&mut slow, &[LARGE, SMALL], 1_000));
+        assert!(!defer(&mut slow, &[LARGE], 79));
+        assert!(!defer(&mut slow, &[], 1_000));
+        assert!(!defer(&mut slow, &[LARGE, SMALL], 1_000));
         assert!(!slow.has_uploads());
     }
 
@@ -190,23 +190,23 @@ mod tests {
     fn a_topic_gets_more_time_only_once_its_uploads_are_nearly_quick_enough() {
         let mut slow = SlowTopics::default();
         for (seconds, took) in [(80, 28_000), (80, 321), (80, 100), (200, 320), (640, 700)] {
-            assert!(!set_aside(&mut slow, &[LARGE], seconds - 1));
-            assert!(set_aside(&mut slow, &[LARGE], seconds));
+            assert!(!defer(&mut slow, &[LARGE], seconds - 1));
+            assert!(defer(&mut slow, &[LARGE], seconds));
             assert_eq!(Vec::from_iter(slow.topics()), [LARGE]);
-            slow.note_outcome(NODE, LARGE, Ok(vec![Saved::default().into()]), at(took));
+            slow.record_outcome(NODE, LARGE, Ok(vec![Saved::default().into()]), at(took));
             assert_eq!(slow.topics().count(), 0);
         }
-        slow.note_point(&orders());
+        slow.record_point(&orders());
         assert!(!slow.has_uploads());
-        assert!(set_aside(&mut slow, &[LARGE], 80));
+        assert!(defer(&mut slow, &[LARGE], 80));
     }
 
     #[test]
     fn gaps_and_losses_reach_the_point_that_has_the_topic() {
         let mut slow = SlowTopics::default();
-        assert!(set_aside(&mut slow, &[LARGE], 80));
+        assert!(defer(&mut slow, &[LARGE], 80));
         let saved = Saved { follows_loss: true, ..Saved::default() };
-        slow.note_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]), at(90));
+        slow.record_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]), at(90));
         let mut next = Copied::from(Saved::default());
         slow.carry_over(led(LARGE), &mut next);
         assert!(next.has_gaps && next.saved.follows_loss && slow.has_uploads());
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn a_topic_returns_when_its_leader_changes() {
         let mut slow = SlowTopics::default();
-        assert!(set_aside(&mut slow, &[LARGE], 80));
+        assert!(defer(&mut slow, &[LARGE], 80));
         slow.retain(|_| true, |_| true);
         assert_eq!(slow.jobs(), BTreeMap::from([(NODE, vec![(7, LARGE)])]));
         slow.retain(|_| false, |_| true);

@@ -1,4 +1,4 @@
-//! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
+//! Deletes the snapshots and parts that neither the catalog nor a kept restore point references.
 
 use super::service::{CatalogService, current_image};
 use crate::limits::CATALOG_STALE_MS;
@@ -19,25 +19,26 @@ const SUPERSEDED_SNAPSHOT_MS_MAX: u64 = 3_600_000;
 /// The most snapshots that one update of the catalog deletes.
 const SNAPSHOT_REMOVALS_MAX: usize = 128;
 
+/// Tracks which snapshots and catalog parts are still referenced, and deletes the others.
 pub(super) struct Sweeper {
     cluster: ClusterId,
     snapshots: Store,
     bucket: Bucket,
-    /// The ids of the snapshots and parts that the catalog itself names.
+    /// The ids of the snapshots and parts that the catalog itself references.
     roots: BTreeSet<ClusterId>,
     /// The snapshots of each kept point.
-    kept: BTreeMap<ClusterId, Vec<ClusterId>>,
-    /// All ids in `roots` and `kept`, which must not be deleted.
-    named: BTreeSet<ClusterId>,
+    snapshots_by_point: BTreeMap<ClusterId, Vec<ClusterId>>,
+    /// All ids in `roots` and `snapshots_by_point`, which must not be deleted.
+    referenced: BTreeSet<ClusterId>,
     /// For each unused id, when it was found unused, and the longest wait in ms before its
     /// deletion. A restore or a copy of the bucket may still read it. An unknown id waits for the
-    /// whole grace period, because a lost catalog may name it.
+    /// whole grace period, because a lost catalog may reference it.
     unused: BTreeMap<ClusterId, (Instant, u64)>,
     /// Whether a failed point or an earlier keeper may have left snapshots that only a listing
     /// finds.
     may_have_orphans: bool,
     /// Whether that listing is put off, because uploads for a later point would look like orphans.
-    spares_orphans: bool,
+    is_orphan_scan_postponed: bool,
     failed: Option<Instant>,
 }
 
@@ -48,11 +49,11 @@ impl Sweeper {
             snapshots,
             bucket,
             roots: BTreeSet::new(),
-            kept: BTreeMap::new(),
-            named: BTreeSet::new(),
+            snapshots_by_point: BTreeMap::new(),
+            referenced: BTreeSet::new(),
             unused: BTreeMap::new(),
             may_have_orphans: true,
-            spares_orphans: false,
+            is_orphan_scan_postponed: false,
             failed: None,
         }
     }
@@ -61,8 +62,8 @@ impl Sweeper {
         self.may_have_orphans = true;
     }
 
-    pub(super) fn spare_orphans(&mut self, spares: bool) {
-        self.spares_orphans = spares;
+    pub(super) fn postpone_orphan_scan(&mut self, is_postponed: bool) {
+        self.is_orphan_scan_postponed = is_postponed;
     }
 
     /// Deletes what is due, and otherwise sends no request. `stored` must be in the bucket, and no
@@ -76,7 +77,7 @@ impl Sweeper {
     ) {
         let Some(point) = &stored.point else { return };
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
-            let removed = match self.follow(stored, parts).await {
+            let removed = match self.update_references(stored, parts).await {
                 Ok(()) => self.remove(service, point.id, grace_ms).await,
                 failed => failed,
             };
@@ -88,8 +89,8 @@ impl Sweeper {
         }
     }
 
-    /// Brings `named` up to date. It reads each kept point once.
-    async fn follow(&mut self, stored: &Catalog, parts: &Parts) -> Result<(), String> {
+    /// Brings `referenced` up to date. It reads each kept point once.
+    async fn update_references(&mut self, stored: &Catalog, parts: &Parts) -> Result<(), String> {
         let mut roots = stored.snapshots();
         roots.extend(parts.ids().chain(stored.history.parts()));
         if roots == self.roots {
@@ -97,7 +98,7 @@ impl Sweeper {
         }
         let bucket = &self.bucket;
         let cluster = self.cluster;
-        let new = stored.history.parts().filter(|part| !self.kept.contains_key(part));
+        let new = stored.history.parts().filter(|part| !self.snapshots_by_point.contains_key(part));
         let reads = new.map(|part| async move {
             match read_point(bucket, cluster, part).await {
                 Err(Error::Corrupt { .. }) => Ok((part, None)),
@@ -107,21 +108,22 @@ impl Sweeper {
             }
         });
         let read = concurrently(reads).await.map_err(|error| error.to_string())?;
-        // The download may be at fault, so what an unreadable point may name waits for the grace period.
-        let is_whole = read.iter().all(|(_, snapshots)| snapshots.is_some());
-        self.kept.extend(
+        // The download may be at fault, so what an unreadable point may reference waits for the
+        // grace period.
+        let all_readable = read.iter().all(|(_, snapshots)| snapshots.is_some());
+        self.snapshots_by_point.extend(
             read.into_iter().map(|(part, snapshots)| (part, snapshots.unwrap_or_default())),
         );
-        self.kept.retain(|part, _| roots.contains(part));
-        let named = roots.iter().chain(self.kept.values().flatten()).copied().collect_tree();
-        let before = std::mem::replace(&mut self.named, named);
-        self.note(before, if is_whole { SUPERSEDED_SNAPSHOT_MS_MAX } else { u64::MAX });
+        self.snapshots_by_point.retain(|part, _| roots.contains(part));
+        let referenced = roots.iter().chain(self.snapshots_by_point.values().flatten()).copied().collect_tree();
+        let before = std::mem::replace(&mut self.referenced, referenced);
+        self.mark_unused(before, if all_readable { SUPERSEDED_SNAPSHOT_MS_MAX } else { u64::MAX });
         self.roots = roots;
         Ok(())
     }
 
-    fn note(&mut self, found: impl IntoIterator<Item = ClusterId>, wait_ms_max: u64) {
-        for id in found.into_iter().filter(|id| !self.named.contains(id)) {
+    fn mark_unused(&mut self, ids: impl IntoIterator<Item = ClusterId>, wait_ms_max: u64) {
+        for id in ids.into_iter().filter(|id| !self.referenced.contains(id)) {
             self.unused.entry(id).or_insert((Instant::now(), wait_ms_max));
         }
     }
@@ -132,14 +134,14 @@ impl Sweeper {
         point: u64,
         grace_ms: u64,
     ) -> Result<(), String> {
-        if self.may_have_orphans && !self.spares_orphans {
+        if self.may_have_orphans && !self.is_orphan_scan_postponed {
             let listed =
                 self.snapshots.bucket().directories("").await.map_err(|error| error.to_string())?;
-            self.note(listed.iter().filter_map(|directory| ClusterId::parse(directory)), u64::MAX);
+            self.mark_unused(listed.iter().filter_map(|directory| ClusterId::parse(directory)), u64::MAX);
             self.may_have_orphans = false;
         }
         let due = self.unused.iter().filter(|(id, (since, ms))| {
-            since.elapsed() >= Duration::from_millis(grace_ms.min(*ms)) && !self.named.contains(id)
+            since.elapsed() >= Duration::from_millis(grace_ms.min(*ms)) && !self.referenced.contains(id)
         });
         let due = Vec::from_iter(due.map(|entry| *entry.0).take(SNAPSHOT_REMOVALS_MAX));
         if due.is_empty() {

@@ -55,14 +55,14 @@ pub(super) fn page(
         for record in decode_records(&batches.slice_ref(batch), PAGE_BYTES)? {
             let record = record?;
             let stored = Record::decode(record.key.unwrap_or_default(), record.value)?;
-            let decided = stored
+            let prepared_commit = stored
                 .and_then(|record| record.value)
                 .filter(|transaction| transaction.state == State::PrepareCommit);
-            let Some(commit) = decided else { continue };
+            let Some(commit) = prepared_commit else { continue };
             let mut tie = Tie::default();
-            for one in commit.partitions {
-                match one.topic.as_str() {
-                    OFFSETS_TOPIC => tie.shards.insert(one.partition),
+            for partition in commit.partitions {
+                match partition.topic.as_str() {
+                    OFFSETS_TOPIC => tie.shards.insert(partition.partition),
                     name => tie.topics.insert(name.to_owned()),
                 };
             }

@@ -1,7 +1,7 @@
 //! Writes new versions of the catalog, and removes old ones, during one node's term as keeper.
 
 use super::describe::describe;
-use super::point::{CatalogInputs, PointTaker};
+use super::point::{CatalogInputs, PointScheduler};
 use super::service::{CatalogService, current_image};
 use super::sweep::Sweeper;
 use crate::limits::CATALOG_STALE_MS;
@@ -27,10 +27,11 @@ const VERSIONS_KEPT: usize = 2;
 /// may have listed it.
 const REPLACED_MS_MAX: u64 = 600_000;
 
+/// The state of one node's term as keeper of the catalog.
 pub(super) struct Writer {
     bucket: Bucket,
     cluster: ClusterId,
-    /// The last known state.
+    /// The last known content of the catalog.
     known: Catalog,
     /// Whether `known` is in the bucket. It starts false, so that a new version supersedes whatever
     /// the previous keeper still writes.
@@ -41,9 +42,9 @@ pub(super) struct Writer {
     /// The lowest position for a version's name, above that of every stored version. It is needed
     /// because an adopted bucket can be ahead of the metadata log.
     position_min: u64,
-    taker: PointTaker,
+    point_scheduler: PointScheduler,
     /// When the newest version was last known to exist.
-    checked: Instant,
+    checked_at: Instant,
     /// When this writer replaced each version that has to stay.
     replaced: VecDeque<Instant>,
     sweeper: Sweeper,
@@ -51,6 +52,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
+    /// Begins a term as keeper, from the newest catalog in the bucket.
     pub(super) async fn take_over(
         service: &CatalogService,
         settings: &TierSettings,
@@ -72,7 +74,7 @@ impl Writer {
                 .shared
                 .updates
                 .get()
-                .is_some_and(|backlog| backlog.0 > Duration::from_millis(CATALOG_STALE_MS));
+                .is_some_and(|problem| problem.0 > Duration::from_millis(CATALOG_STALE_MS));
             if !is_lasting || service.tiering.probe().await.is_err() {
                 return Err(format!("{name} is corrupt"));
             }
@@ -86,8 +88,8 @@ impl Writer {
             Some(newest) => Parts::of_version(&bucket, cluster, newest).await,
             None => Parts::default(),
         };
-        let mut taker = PointTaker::default();
-        taker.note_stored(&known);
+        let mut point_scheduler = PointScheduler::default();
+        point_scheduler.record_stored(&known);
         // The barrier advances the log position, so new names sort after every earlier keeper's.
         current_image(service).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
@@ -99,8 +101,8 @@ impl Writer {
             sequence: 0,
             versions: Some(versions),
             position_min,
-            taker,
-            checked: Instant::now(),
+            point_scheduler,
+            checked_at: Instant::now(),
             replaced: VecDeque::new(),
             parts,
             sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|error| error.to_string())?),
@@ -108,11 +110,11 @@ impl Writer {
     }
 
     pub(super) fn is_taking_point(&self) -> bool {
-        self.taker.is_pending()
+        self.point_scheduler.is_pending()
     }
 
     pub(super) fn has_point_failed(&self) -> bool {
-        self.taker.has_failed()
+        self.point_scheduler.has_failed()
     }
 
     /// Stores what has changed, and fails if a part of the state could not be read or stored. Adds
@@ -130,7 +132,7 @@ impl Writer {
         };
         let now = service.clock.now();
         let (groups, schemas) = tokio::join!(service.coordinators.export(), schemas);
-        let unread = match (groups.is_complete(), &schemas) {
+        let unavailable = match (groups.is_complete(), &schemas) {
             (false, _) => Some("a group coordinator is unavailable"),
             (true, None) => Some("the schema registry is unavailable"),
             (true, Some(_)) => None,
@@ -148,9 +150,9 @@ impl Writer {
         next.set_groups(&groups.positions, known, |group| {
             groups.lacks(&service.coordinators, group)
         });
-        let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
+        let (schemas, schema_read_time) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
-        next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
+        next.partial_since_ms = unavailable.map(|_| known.partial_since_ms.unwrap_or(now));
         // An adopted catalog can list a topic that only another copy of the cluster has deleted.
         next.deleted = known
             .deleted
@@ -160,31 +162,31 @@ impl Writer {
             .collect_tree();
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
-        *busy += groups.busy.max(reading) + begun.elapsed();
+        *busy += groups.busy.max(schema_read_time) + begun.elapsed();
 
-        let look =
+        let inputs =
             CatalogInputs { image: &image, has_all_groups: groups.is_complete(), is_requested };
-        self.update_points(service, look, &mut next, grace_ms, busy).await;
+        self.update_points(service, inputs, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
         // Offsets wait for the next point, unless points fail.
         let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
-        let least = match (is_requested, is_late, self.taker.has_failed()) {
+        let min_difference = match (is_requested, is_late, self.point_scheduler.has_failed()) {
             (true, ..) | (_, true, true) => Difference::Offsets,
             (_, true, false) => Difference::Groups,
             (_, false, _) => Difference::Contents,
         };
-        let is_unverified = service.shared.is_unverified.swap(false, Ordering::Relaxed);
+        let needs_verification = service.shared.needs_verification.swap(false, Ordering::Relaxed);
         let checks = is_requested
-            || is_unverified
-            || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
+            || needs_verification
+            || self.checked_at.elapsed() >= Duration::from_millis(sweep_interval_ms);
         // The check also precedes a new version, which would name the same lost parts.
-        let is_lost = if checks && self.is_stored { self.is_lost().await } else { Ok(false) };
-        let is_due = !self.is_stored || next.difference(&self.known) >= least || is_lost?;
+        let is_catalog_lost = if checks && self.is_stored { self.is_catalog_lost().await } else { Ok(false) };
+        let is_due = !self.is_stored || next.difference(&self.known) >= min_difference || is_catalog_lost?;
 
         if is_due {
             next.taken_ms = now;
 
-            self.note_deleted(&mut next).await;
+            self.update_deleted_topics(&mut next).await;
             next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
             service.tiering.permit_write(self.cluster).await?;
@@ -206,64 +208,65 @@ impl Writer {
         }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
         service.shared.last_copies.end(self.known.last_copies(&url));
-        if self.taker.delay().is_none() {
-            self.sweeper.spare_orphans(self.taker.has_unnamed_uploads());
+        if self.point_scheduler.delay().is_none() {
+            self.sweeper.postpone_orphan_scan(self.point_scheduler.has_unreferenced_uploads());
             self.sweeper.sweep(service, &self.known, &self.parts, grace_ms).await;
         }
-        unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
+        unavailable.map_or(Ok(()), |cause| Err(cause.to_owned()))
     }
 
     /// Gives `next` the known restore points, and a new one if that is complete.
     async fn update_points(
         &mut self,
         service: &Arc<CatalogService>,
-        look: CatalogInputs<'_>,
+        inputs: CatalogInputs<'_>,
         next: &mut Catalog,
         grace_ms: u64,
         busy: &mut Duration,
     ) {
         let known = &self.known;
-        let backlog = &service.shared.points;
+        let problem = &service.shared.points;
         let now = service.clock.expiry_time(next.taken_ms);
         next.keep_points(known, grace_ms, now);
-        backlog.begin();
-        self.taker.step(service, look, next, busy).await;
+        problem.begin();
+        self.point_scheduler.step(service, inputs, next, busy).await;
         next.history.expire(grace_ms, now);
-        if self.taker.has_failed() {
+        if self.point_scheduler.has_failed() {
             self.sweeper.expect_orphans();
         }
-        backlog.end(self.taker.delay().or_else(|| self.taker.lag()));
+        problem.end(self.point_scheduler.delay().or_else(|| self.point_scheduler.lag()));
         let is_lasting =
-            backlog.get().is_some_and(|(age, _)| age > Duration::from_millis(CATALOG_STALE_MS));
-        let is_reported = self.taker.has_failed() && (look.is_requested || is_lasting);
+            problem.get().is_some_and(|(age, _)| age > Duration::from_millis(CATALOG_STALE_MS));
+        let is_reported = self.point_scheduler.has_failed() && (inputs.is_requested || is_lasting);
         next.point_failure = self
-            .taker
+            .point_scheduler
             .delay()
             .and_then(|cause| known.point_failure.clone().or(is_reported.then_some(cause)));
     }
 
-    async fn is_lost(&mut self) -> Result<bool, String> {
+    /// Whether the newest version in the bucket is missing, corrupt or not the known one.
+    async fn is_catalog_lost(&mut self) -> Result<bool, String> {
         let stored = Catalog::newest(&self.bucket, self.cluster, |_| ())
             .await
             .map_err(|error| error.to_string())?;
-        self.checked = Instant::now();
-        let is_lost = stored.is_none_or(|catalog| catalog.taken_ms != self.known.taken_ms);
-        if is_lost {
+        self.checked_at = Instant::now();
+        let is_catalog_lost = stored.is_none_or(|catalog| catalog.taken_ms != self.known.taken_ms);
+        if is_catalog_lost {
             purlin_base::error!("the catalog is missing or corrupt; writing it again");
             self.parts = Parts::default();
         }
-        Ok(is_lost)
+        Ok(is_catalog_lost)
     }
 
     /// Updates the deleted topics of `next`. Each stays listed until its heads are gone.
-    async fn note_deleted(&self, next: &mut Catalog) {
+    async fn update_deleted_topics(&self, next: &mut Catalog) {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
         {
             next.deleted = left.into_iter().filter(|id| next.deleted.contains(id)).collect_tree();
         }
-        let gone = self.known.topics.keys().filter(|id| !next.topics.contains_key(*id));
-        next.deleted.extend(gone.cloned());
+        let removed = self.known.topics.keys().filter(|id| !next.topics.contains_key(*id));
+        next.deleted.extend(removed.cloned());
     }
 
     async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
@@ -274,7 +277,7 @@ impl Writer {
         let bytes = self.parts.store(&self.bucket, self.cluster, &mut self.known, split).await?;
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
-        self.taker.note_stored(&self.known);
+        self.point_scheduler.record_stored(&self.known);
         self.replaced.push_back(Instant::now());
         self.replaced
             .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_MS_MAX)));
