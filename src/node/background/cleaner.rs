@@ -5,6 +5,7 @@
 
 use crate::replicas::audit::Auditor;
 use crate::vitals::Vitals;
+use purlin_base::types::PartitionId;
 use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
@@ -26,14 +27,14 @@ pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
 /// The cleaner's wait for an audit once `max.compaction.lag.ms` has passed.
 const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
 
-/// How long the cleaner sleeps at most before it looks whether the node stops.
-const NAP_MAX: Duration = Duration::from_millis(20);
+/// How long the cleaner sleeps at most before it checks whether the node stops.
+const SLEEP_STEP_MAX: Duration = Duration::from_millis(20);
 
 /// The longest single wait that the rate limit can cause.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Time between two looks at a log that waits for a flush or an audit, and at the free space.
-const RETRY: Duration = Duration::from_millis(500);
+/// Time between two checks of a log that waits for a flush or an audit, and of the free space.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cleaner's settings, each with its name in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -87,7 +88,7 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
     let mut usable_before = 0;
     loop {
         let backoff = Settings::look_up(reconciler, metadata).backoff;
-        if !crate::tasks::sleep(backoff.min(RETRY), &mut shutdown).await {
+        if !crate::tasks::sleep(backoff.min(RECHECK_INTERVAL), &mut shutdown).await {
             return;
         }
         let usable = conditions.usable_bytes();
@@ -101,32 +102,32 @@ pub(crate) async fn clean(cleaner: Arc<Cleaner>, mut shutdown: Shutdown) {
         if !unfinished.is_empty() {
             let cleaner = Arc::clone(&cleaner);
             let stopping = shutdown.clone();
-            let turn = move || take_turn(&cleaner, unfinished, &stopping);
-            unfinished = spawn::blocking("cleaner", turn).await.unwrap_or_default();
+            let round = move || compact_due_logs(&cleaner, unfinished, &stopping);
+            unfinished = spawn::blocking("cleaner", round).await.unwrap_or_default();
         }
     }
 }
 
 /// Compacts each log that is due once, so that a busy log cannot starve the others. Returns the
 /// partitions to check again soon.
-fn take_turn(
+fn compact_due_logs(
     cleaner: &Cleaner,
     partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
 ) -> Vec<Arc<Partition>> {
     let Cleaner { reconciler, auditor, .. } = cleaner;
     let metadata = &cleaner.metadata;
-    let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
+    let may_continue = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
     let mut due = Vec::new();
     let mut unfinished = Vec::new();
-    if !may_go() {
+    if !may_continue() {
         return unfinished;
     }
     let usable = reconciler.shared.usable_bytes().unwrap_or(u64::MAX);
     for partition in partitions {
         match partition.compaction().need(usable) {
             Ok(need) => match need.due {
-                Some(found) => due.push((found, need, partition)),
+                Some(dirty) => due.push((dirty, need, partition)),
                 None => unfinished.extend(need.has_sealed.then_some(partition)),
             },
             Err(error) => purlin_base::warn!(
@@ -139,19 +140,19 @@ fn take_turn(
         b.is_overdue.cmp(&a.is_overdue).then(b.ratio().total_cmp(&a.ratio()))
     });
     let mut compacted_any = false;
-    for (found, need, partition) in due.into_iter().take_while(|_| may_go()) {
+    for (dirty, need, partition) in due.into_iter().take_while(|_| may_continue()) {
         let wait_ms = if need.lacks_space {
             0
-        } else if found.is_overdue {
+        } else if dirty.is_overdue {
             OVERDUE_PAUSE_MS_MAX
         } else {
             COMPACTION_PAUSE_MS_MAX
         };
-        let partition_id = (partition.topic_id(), partition.topic_partition().partition);
+        let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
         let compacted = auditor
             .sessions
             .begin_compaction(partition_id, wait_ms)
-            .map(|_turn| compact(cleaner, &partition, stopping));
+            .map(|_compacting| compact(cleaner, &partition, stopping));
         compacted_any |= compacted == Some(true);
         unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
@@ -186,10 +187,10 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
         expiry,
         &mut pace,
     ) {
-        Ok(Some(done)) => {
+        Ok(Some(compacted)) => {
             counts.cleaner_rounds.add_one();
-            counts.cleaner_records_removed.add(done.records_removed);
-            report(partition, &done, began.elapsed());
+            counts.cleaner_records_removed.add(compacted.records_removed);
+            report(partition, &compacted, began.elapsed());
             true
         }
         Ok(None) => false,
@@ -204,16 +205,16 @@ fn compact(cleaner: &Cleaner, partition: &Partition, stopping: &Shutdown) -> boo
     }
 }
 
-fn report(partition: &Partition, done: &Compacted, took: Duration) {
+fn report(partition: &Partition, compacted: &Compacted, took: Duration) {
     purlin_base::info!(
         partition = %partition.topic_partition(),
-        upto = %done.upto,
-        keys = done.keys,
-        records_removed = done.records_removed,
-        bytes_before = done.bytes_before,
-        bytes_after = done.bytes_after,
-        segments_before = done.segments_before,
-        segments_after = done.segments_after,
+        upto = %compacted.upto,
+        keys = compacted.keys,
+        records_removed = compacted.records_removed,
+        bytes_before = compacted.bytes_before,
+        bytes_after = compacted.bytes_after,
+        segments_before = compacted.segments_before,
+        segments_after = compacted.segments_after,
         took_ms = took.as_millis(),
         "compacted"
     );
@@ -228,7 +229,7 @@ impl Throttle {
         Self(Limiter::new(bytes_per_second.max(1.0), Instant::now()))
     }
 
-    /// Changes the rate, for what follows.
+    /// Changes the rate for later calls.
     fn set(&mut self, bytes_per_second: f64) {
         self.0.set_rate(bytes_per_second.max(1.0), Instant::now());
     }
@@ -243,7 +244,7 @@ impl Throttle {
             if wait.is_zero() {
                 return true;
             }
-            std::thread::sleep(wait.min(NAP_MAX));
+            std::thread::sleep(wait.min(SLEEP_STEP_MAX));
         }
         false
     }

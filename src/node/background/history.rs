@@ -5,6 +5,7 @@
 
 use crate::replicas::reconcile::Reconciler;
 use crate::vitals::Vitals;
+use purlin_base::types::PartitionId;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::types::bounds::LogBounds;
@@ -89,10 +90,10 @@ pub(crate) fn retain<P>(
     saved: Option<&SavedEnds>,
 ) -> Vec<AdvanceBounds> {
     let table = &node.table;
-    let letters = DeadLetterTopics::of(image, node.node, &node.statics);
+    let dead_letter_topics = DeadLetterTopics::of(image, node.node, &node.statics);
     adopt(table, image);
     let mut advances = Vec::new();
-    for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
+    for partition in table.all().iter().filter(|partition| has_lease && partition.is_leader()) {
         let topic_id = partition.topic_id();
         let index = partition.topic_partition().partition;
         // A tiered topic is skipped, because its retention spans both tiers and waits for uploads.
@@ -104,15 +105,15 @@ pub(crate) fn retain<P>(
         if image.running_restore(&topic.name).is_some() {
             continue;
         }
-        let is_copy = image.state().mirrors().is_mirrored(topic_id);
+        let is_mirrored = image.state().mirrors().is_mirrored(topic_id);
         let saved = saved.filter(|_| image.has_snapshots(topic));
-        let saved_end = saved.map(|ends| ends.get(&(topic_id, index)).copied().unwrap_or_default());
+        let saved_end = saved.map(|ends| ends.get(&PartitionId::new(topic_id, index)).copied().unwrap_or_default());
         match partition.history().retention_start(&image.retention_pauses(topic, index)) {
             Ok(Some((start, epoch))) => {
-                let start = letters.held_from(partition).map_or(start, |from| from.min(start));
+                let start = dead_letter_topics.held_from(partition).map_or(start, |from| from.min(start));
                 let start = saved_end.map_or(start, |end| end.min(start));
                 let start =
-                    if is_copy { start.min(partition.source_start.offset()) } else { start };
+                    if is_mirrored { start.min(partition.source_start.offset()) } else { start };
                 if start > bounds(image, partition).log_start {
                     let advance = Advance::log_start(topic_id, index, epoch, start);
                     advances.extend(
@@ -150,9 +151,10 @@ fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>
     }
 }
 
-/// The tombstone and marker horizons that the partitions led by this node propose.
+/// Returns the horizons to propose for the partitions that this node leads. A horizon is the offset
+/// below which tombstones and transaction markers may be dropped.
 pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
-    let wanted = |partition: Arc<Partition>| {
+    let proposal = |partition: Arc<Partition>| {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
         let (horizon, epochs) = partition.history().wanted_horizon()?;
         let index = partition.topic_partition().partition;
@@ -160,14 +162,14 @@ pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
             Bound::Horizons(horizon, epochs.1, partition.history().tombstones_below(horizon));
         Some(Advance::new(partition.topic_id(), index, epochs.0, bound))
     };
-    AdvanceBounds::batches(table.all().into_iter().filter_map(wanted).collect())
+    AdvanceBounds::batches(table.all().into_iter().filter_map(proposal).collect())
 }
 
 /// Which tombstones and markers the next round may drop. While a replica is out of sync none
 /// expires, so that it can return without copying the log afresh.
 pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
-    let decided = image.partition(partition.topic_partition());
-    if decided.is_none_or(|decided| decided.isr.len() < decided.replicas.len()) {
+    let partition_state = image.partition(partition.topic_partition());
+    if partition_state.is_none_or(|partition_state| partition_state.isr.len() < partition_state.replicas.len()) {
         return Expiry::Deferred;
     }
     // The reconciler may not have seen this image yet.

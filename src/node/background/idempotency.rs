@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keys that every partition may have.
+/// The number of keys that a partition may always have.
 const KEYS_MIN: usize = 64;
 
 /// A partition may have one key for each this many bytes of the budget, because a snapshot unpacks them all.
@@ -65,7 +65,7 @@ pub(crate) async fn watch(
 
 pub(crate) fn lifetime_ms(node: &Handles) -> i64 {
     let image = node.metadata.image();
-    image.in_force(None, node.node, &node.statics(), |all| HTTP_IDEMPOTENCY_MS.get(all))
+    image.in_force(None, node.node, &node.statics(), |layers| HTTP_IDEMPOTENCY_MS.get(layers))
 }
 
 fn sweep(node: &Handles, logs: &Shared, keys: &State) {
@@ -92,8 +92,8 @@ fn sweep(node: &Handles, logs: &Shared, keys: &State) {
     };
     // While some memory is free, the largest table may take all of it.
     let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(total);
-    let each = usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
-    let limit = fair_limit(counts, allowed).min(largest).min(each);
+    let partition_max = usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
+    let limit = fair_limit(counts, allowed).min(largest).min(partition_max);
     logs.limit_keys(limit.max(KEYS_MIN));
     *keys.0.lock() = usage;
 }

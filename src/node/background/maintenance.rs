@@ -8,7 +8,7 @@ use crate::replicas::reconcile::Reconciler;
 use crate::tasks::sleep;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
-use purlin_base::types::{TopicId, TopicPartition};
+use purlin_base::types::{PartitionId, TopicId, TopicPartition};
 use purlin_replication::partition::Notices;
 use purlin_replication::partition::fetcher::Manager;
 use purlin_replication::replica::{FlushReport, IsrProposal};
@@ -23,15 +23,16 @@ use tokio::time::Instant;
 /// checks for lagging followers.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How many checks for lagging followers are made within `replica.lag.time.max.ms`.
-const LOOKS_PER_LAG_MAX: u64 = 4;
+const CHECKS_PER_LAG_MAX: u64 = 4;
 
 /// The delay before a moved log start is checkpointed, so that one write covers several moves.
-const CHECKPOINT_SOON: Duration = Duration::from_millis(500);
+const CHECKPOINT_DELAY: Duration = Duration::from_millis(500);
 
 /// Time between two checks of how many bytes were flushed.
-const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const FLUSHED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What partitions tell the node.
+/// Receives the partitions' notifications, and passes them to the controller queue, the fetchers
+/// and the checkpoint task.
 #[derive(Debug, Default)]
 pub(crate) struct NodeNotices {
     checkpoint_soon: Notify,
@@ -54,7 +55,7 @@ impl NodeNotices {
 
 impl Notices for NodeNotices {
     fn isr_wanted(&self, partition: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
-        self.controller_requests.isr((topic_id, partition.partition), proposal);
+        self.controller_requests.isr(PartitionId::new(topic_id, partition.partition), proposal);
     }
 
     fn storage_failed(&self, partition: &TopicPartition, topic_id: TopicId, reason: &str) {
@@ -63,11 +64,11 @@ impl Notices for NodeNotices {
             "the partition is stopped on this node, and others take over; unless it reopens by \
              itself, check the disk and restart the node"
         );
-        self.controller_requests.failed((topic_id, partition.partition));
+        self.controller_requests.failed(PartitionId::new(topic_id, partition.partition));
     }
 
     fn commit_withheld(&self, partition: &TopicPartition, topic_id: TopicId) {
-        self.controller_requests.commits.add([(topic_id, partition.partition)]);
+        self.controller_requests.commits.add([PartitionId::new(topic_id, partition.partition)]);
     }
 
     fn log_start_moved(&self, _: &TopicPartition) {
@@ -107,7 +108,7 @@ pub(crate) async fn checkpoint(
             () = tokio::time::sleep_until(due) => {}
             () = flushed(purlin_storage::limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
             () = notices.checkpoint_soon.notified() => {
-                if !sleep(CHECKPOINT_SOON, &mut shutdown).await {
+                if !sleep(CHECKPOINT_DELAY, &mut shutdown).await {
                     return;
                 }
             }
@@ -132,7 +133,7 @@ pub(crate) async fn checkpoint(
 async fn flushed(bytes: u64, logs: &Shared) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {
-        pulse::sleep(FLUSHED_LOOK_INTERVAL).await;
+        pulse::sleep(FLUSHED_CHECK_INTERVAL).await;
     }
 }
 
@@ -160,13 +161,13 @@ async fn tick(
     mut shutdown: Shutdown,
 ) {
     let lag_ms_max = u64::try_from(REPLICA_LAG_TIME_MAX_MS.get(&reconciler.config)).unwrap_or(0);
-    let interval = Duration::from_millis((lag_ms_max / LOOKS_PER_LAG_MAX).max(50));
+    let interval = Duration::from_millis((lag_ms_max / CHECKS_PER_LAG_MAX).max(50));
     let interval = interval.min(UPKEEP_INTERVAL);
-    let mut tried = Instant::now();
+    let mut last_retry_at = Instant::now();
     while sleep(interval, &mut shutdown).await {
         reconciler.table.tick();
-        if reconciler.failed_count() > 0 && tried.elapsed() >= UPKEEP_INTERVAL {
-            tried = Instant::now();
+        if reconciler.failed_count() > 0 && last_retry_at.elapsed() >= UPKEEP_INTERVAL {
+            last_retry_at = Instant::now();
             let reconciler = Arc::clone(&reconciler);
             let metadata = metadata.clone();
             let retry = move || reconciler.retry_failed(|| metadata.image());
@@ -210,7 +211,7 @@ mod tests {
         let mut wait = std::pin::pin!(flushed(2000, &logs));
         assert_eq!(futures::poll!(&mut wait), Poll::Pending);
         append(&mut one);
-        tokio::time::sleep(2 * FLUSHED_LOOK_INTERVAL).await;
+        tokio::time::sleep(2 * FLUSHED_CHECK_INTERVAL).await;
         assert_eq!(futures::poll!(&mut wait), Poll::Pending, "a thousand bytes");
         append(&mut two);
         wait.await;

@@ -22,9 +22,9 @@ use std::time::Duration;
 const LEFTOVER_CHECK_MS: u64 = 2_000;
 
 #[derive(Debug)]
-struct Local(Weak<Reconciler>);
+struct ReconcilerHandle(Weak<Reconciler>);
 
-impl LocalNode for Local {
+impl LocalNode for ReconcilerHandle {
     fn replica_sizes(&self) -> Vec<(TopicId, PartitionIndex, u64)> {
         let size = |partition: Arc<Partition>| {
             (partition.topic_id(), partition.topic_partition().partition, partition.size_bytes())
@@ -36,8 +36,8 @@ impl LocalNode for Local {
         Some(self.0.upgrade()?.table.get(partition)?.offsets().ok()?.high_watermark)
     }
 
-    fn hand_over(&self, question: HandoverRequest, transfer: &Transfer) -> Option<Readiness> {
-        readiness(&self.0.upgrade()?.table, question, transfer)
+    fn hand_over(&self, request: HandoverRequest, transfer: &Transfer) -> Option<Readiness> {
+        readiness(&self.0.upgrade()?.table, request, transfer)
     }
 
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>) {
@@ -57,7 +57,7 @@ pub(crate) async fn run(
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,
 ) {
-    metadata.rebalance().enable(Arc::new(Local(Arc::downgrade(reconciler))));
+    metadata.rebalance().enable(Arc::new(ReconcilerHandle(Arc::downgrade(reconciler))));
     let work = async {
         tokio::join!(remove_moved(reconciler, metadata), disk::report(reconciler, metadata))
     };

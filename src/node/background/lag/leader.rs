@@ -1,12 +1,12 @@
 //! The calls by which a group coordinator gets offsets and timestamps from partition leaders.
 
-use super::{Extents, PartitionId};
+use super::Extents;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, decode_records};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
+use purlin_base::types::{PartitionId, LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::CommittedAt;
 use purlin_metadata::Image;
@@ -62,10 +62,9 @@ pub(super) struct Extent {
 
 impl Extent {
     /// The extent of a partition, or `None` if this node does not lead it.
-    fn of(node: &Handles, (topic, index): PartitionId) -> Option<Self> {
-        let partition = node.table.by_id(topic, index)?;
+    fn of(node: &Handles, id: PartitionId) -> Option<Self> { let partition = node.table.by_id(id.topic_id, id.partition)?;
         let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets().ok()?;
-        let tier = node.metadata.image().topic_by_id(topic)?.bounds(index).pointer();
+        let tier = node.metadata.image().topic_by_id(id.topic_id)?.bounds(id.partition).pointer();
         Some(Self {
             start: offsets.log_start,
             last_stable: offsets.last_stable,
@@ -95,38 +94,38 @@ fn by_leader<T>(
     rows: impl IntoIterator<Item = T>,
     partition_id: fn(&T) -> PartitionId,
 ) -> BTreeMap<NodeId, Vec<T>> {
-    let mut led = BTreeMap::<_, Vec<T>>::new();
+    let mut grouped = BTreeMap::<_, Vec<T>>::new();
     for row in rows {
-        let (topic, index) = partition_id(&row);
+        let id = partition_id(&row);
         if let Some(leader) =
-            image.topic_by_id(topic).and_then(|topic| topic.partition(index)?.leader)
+            image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition)?.leader)
         {
-            led.entry(leader).or_default().push(row);
+            grouped.entry(leader).or_default().push(row);
         }
     }
-    led
+    grouped
 }
 
 /// The extents of the partitions whose leaders respond.
 pub(super) async fn extents(node: &Handles, partition_ids: BTreeSet<PartitionId>) -> Extents {
-    let query_one = async |(leader, partition_ids): (NodeId, Vec<PartitionId>)| {
-        let mut found = Vec::new();
+    let query_leader = async |(leader, partition_ids): (NodeId, Vec<PartitionId>)| {
+        let mut results = Vec::new();
         for partition_ids in partition_ids.chunks(CALL_PARTITIONS_MAX) {
             let request = Request::new(|reply| Call::Extents(partition_ids.to_vec(), reply));
             let Some(extents) = query(node, leader, request).await else { break };
-            found.extend(
+            results.extend(
                 partition_ids
                     .iter()
                     .zip(extents)
                     .filter_map(|(partition_id, extent)| Some((*partition_id, extent?))),
             );
         }
-        found
+        results
     };
-    let led = by_leader(&node.metadata.image(), partition_ids, |partition_id| *partition_id);
-    let mut all = Extents::new();
-    all.extend(join_all(led.into_iter().map(query_one)).await.into_iter().flatten());
-    all
+    let grouped = by_leader(&node.metadata.image(), partition_ids, |partition_id| *partition_id);
+    let mut merged = Extents::new();
+    merged.extend(join_all(grouped.into_iter().map(query_leader)).await.into_iter().flatten());
+    merged
 }
 
 /// The next records that the leaders find in time. A leader reads in the order of `offsets`, local
@@ -135,14 +134,14 @@ pub(super) async fn next_records(
     node: &Handles,
     offsets: Vec<CommittedAt>,
 ) -> Vec<(CommittedAt, Next)> {
-    let query_one = async |(leader, mut offsets): (NodeId, Vec<CommittedAt>)| {
+    let query_leader = async |(leader, mut offsets): (NodeId, Vec<CommittedAt>)| {
         offsets.truncate(CALL_OFFSETS_MAX);
         let request = Request::new(|reply| Call::NextRecords(offsets.clone(), reply));
-        let found = query(node, leader, request).await.unwrap_or_default();
-        offsets.into_iter().zip(found).filter_map(|(offset, next)| Some((offset, next?)))
+        let records = query(node, leader, request).await.unwrap_or_default();
+        offsets.into_iter().zip(records).filter_map(|(offset, next)| Some((offset, next?)))
     };
-    let led = by_leader(&node.metadata.image(), offsets, |(partition_id, _)| *partition_id);
-    join_all(led.into_iter().map(query_one)).await.into_iter().flatten().collect()
+    let grouped = by_leader(&node.metadata.image(), offsets, |(partition_id, _)| *partition_id);
+    join_all(grouped.into_iter().map(query_leader)).await.into_iter().flatten().collect()
 }
 
 async fn query<T: DeserializeOwned>(
@@ -163,8 +162,8 @@ pub(crate) async fn serve_peer(
     request: &Payload,
 ) -> Result<Payload, Declined> {
     let call = request.decode()?;
-    let own = Arc::clone(node);
-    node.peers.serve(CALL_MAX, async move { respond(&own, call).await }).await
+    let owned = Arc::clone(node);
+    node.peers.serve(CALL_MAX, async move { respond(&owned, call).await }).await
 }
 
 async fn respond(node: &Handles, call: Call) -> Option<Payload> {
@@ -180,11 +179,11 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
 /// a slow bucket or object does not hold up the other partitions.
 async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
     let deadline = Instant::now() + READING_MAX;
-    let mut found = vec![None; offsets.len()];
+    let mut records = vec![None; offsets.len()];
     let mut reads = Vec::new();
     let mut remote = Vec::new();
-    for (row, ((topic, index), offset)) in offsets.into_iter().enumerate() {
-        let Some(partition) = node.table.by_id(topic, index) else { continue };
+    for (row, (id, offset)) in offsets.into_iter().enumerate() {
+        let Some(partition) = node.table.by_id(id.topic_id, id.partition) else { continue };
         let list = if partition.tiered().is_remote(offset) { &mut remote } else { &mut reads };
         list.push((row, partition, offset));
     }
@@ -197,10 +196,10 @@ async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<N
     while Instant::now() < deadline
         && let Ok(Some((row, next))) = timeout_at(deadline, results.next()).await
     {
-        found[row] = next;
+        records[row] = next;
         tokio::task::coop::consume_budget().await;
     }
-    found
+    records
 }
 
 /// Finds the next record from `from` on. Returns `None` if the log cannot be read there.
@@ -261,15 +260,15 @@ fn is_skipped(header: &BatchHeader, aborted: &mut Vec<(ProducerId, Offset)>) -> 
 
 /// The first record of a batch at or after `from`.
 async fn first_from(header: &BatchHeader, batch: Bytes, from: Offset) -> Option<Next> {
-    let own = header.clone();
+    let owned = header.clone();
     let decode = move || {
         let Ok(records) = decode_records(&batch, DECOMPRESSED_BYTES_MAX) else {
-            return Some(Next::Record(own.base_offset.max(from), own.record_timestamp(0)));
+            return Some(Next::Record(owned.base_offset.max(from), owned.record_timestamp(0)));
         };
         records.map_while(Result::ok).find_map(|record| {
-            let offset = own.base_offset.plus(record.offset_delta.into());
+            let offset = owned.base_offset.plus(record.offset_delta.into());
             (offset >= from)
-                .then(|| Next::Record(offset, own.record_timestamp(record.timestamp_delta)))
+                .then(|| Next::Record(offset, owned.record_timestamp(record.timestamp_delta)))
         })
     };
     match header.total_bytes() <= READ_BYTES {

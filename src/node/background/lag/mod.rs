@@ -1,13 +1,13 @@
 //! The positions of the groups that this node coordinates, for metrics, health and Purlin's tools.
 //!
-//! Metrics and health show the last look, so a scrape reads nothing. What cannot be had is unknown,
-//! never guessed.
+//! Metrics and health show the last measurement, so a scrape reads no log. A value that cannot be
+//! measured is reported as unknown.
 //!
 //! | where | what |
 //! |---|---|
 //! | `leader` | what a partition's leader responds |
 //! | `next_records` | the cache of each offset's next record |
-//! | `threat` | whether retention is about to overtake a group |
+//! | `retention_risk` | whether retention is about to overtake a group |
 
 mod leader;
 mod next_records;
@@ -23,7 +23,7 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
-use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{PartitionId, TimestampMs};
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::CommittedAt;
 use purlin_coordinator::group::TopicOffsets;
@@ -33,10 +33,10 @@ use purlin_metadata::state::configs::TopicConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use threat::Threat;
+use threat::RetentionRisk;
 
 /// Milliseconds between two measurements of the groups' lag.
-const GROUP_LAG_LOOK_MS: u64 = 10_000;
+const GROUP_LAG_INTERVAL_MS: u64 = 10_000;
 
 /// A group without members is active for this long after a commit, so that a daily job counts.
 const ACTIVE_MS: i64 = 25 * 3_600_000;
@@ -44,18 +44,18 @@ const ACTIVE_MS: i64 = 25 * 3_600_000;
 /// How long health reports a loss.
 const LOSS_REPORT_MS: i64 = 3_600_000;
 
-type PartitionId = (TopicId, PartitionIndex);
+
 type Extents = BTreeMap<PartitionId, Extent>;
 
 /// The measured lag of one group in one topic.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct GroupLag {
     pub(crate) group: Str,
     pub(crate) topic: Str,
     pub(crate) position: GroupPosition,
     /// The retention limit that the group is close to. It and `has_lost_recently` are only set for
     /// an active group.
-    pub(crate) threat: Option<Threat>,
+    pub(crate) retention_risk: Option<RetentionRisk>,
     pub(crate) has_lost_recently: bool,
     lost_at: TimestampMs,
 }
@@ -63,12 +63,12 @@ pub(crate) struct Reading {
 /// The last measurement, and the cache of next records.
 #[derive(Debug, Default)]
 pub(crate) struct Lags {
-    readings: Mutex<Arc<Vec<Reading>>>,
+    readings: Mutex<Arc<Vec<GroupLag>>>,
     next_records: Mutex<NextRecords>,
 }
 
 impl Lags {
-    pub(crate) fn readings(&self) -> Arc<Vec<Reading>> {
+    pub(crate) fn readings(&self) -> Arc<Vec<GroupLag>> {
         Arc::clone(&self.readings.lock())
     }
 
@@ -81,10 +81,10 @@ impl Lags {
         let partition_ids = offsets.iter().map(|(partition_id, _)| *partition_id).collect_tree();
         let extents = leader::extents(node, partition_ids).await;
         self.read_missing(node, &extents, offsets.iter().copied()).await;
-        let known = self.next_records.lock();
+        let cache = self.next_records.lock();
         let now = node.clock.now();
         let age = |&(partition_id, offset): &CommittedAt| {
-            known.age_ms((partition_id, offset), extents.get(&partition_id)?, now)
+            cache.age_ms((partition_id, offset), extents.get(&partition_id)?, now)
         };
         offsets.iter().map(age).collect()
     }
@@ -96,50 +96,50 @@ impl Lags {
         offsets: impl Iterator<Item = CommittedAt>,
     ) {
         let missing = self.next_records.lock().missing(extents, offsets);
-        let found = leader::next_records(node, missing).await;
-        self.next_records.lock().learn(extents, found);
+        let records = leader::next_records(node, missing).await;
+        self.next_records.lock().store(extents, records);
     }
 
-    async fn look(&self, node: &Handles) {
+    async fn measure(&self, node: &Handles) {
         // The number of offsets is capped for cost. Tools compute the lag for one group at a time.
-        let mut all = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
+        let mut group_offsets = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
         let image = node.metadata.image();
-        all.retain_mut(|offsets| {
+        group_offsets.retain_mut(|offsets| {
             let id = image.topic_by_name(&offsets.topic).map(|topic| topic.id);
             let id = id.filter(|id| offsets.topic_id.is_zero() || offsets.topic_id == *id);
             id.inspect(|id| offsets.topic_id = *id).is_some()
         });
         let mut partition_ids = BTreeSet::new();
-        partition_ids.extend(rows(&all).map(|(partition_id, _)| partition_id));
+        partition_ids.extend(rows(&group_offsets).map(|(partition_id, _)| partition_id));
         let extents = leader::extents(node, partition_ids).await;
-        self.read_missing(node, &extents, rows(&all)).await;
+        self.read_missing(node, &extents, rows(&group_offsets)).await;
 
-        let mut known = self.next_records.lock();
-        known.forget_unused();
+        let mut cache = self.next_records.lock();
+        cache.forget_unused();
         let now = node.clock.now();
         let statics = node.statics();
-        let look = LagInputs { image: &image, extents: &extents, next_records: &known, now };
-        let last_look = self.readings();
+        let inputs = LagInputs { image: &image, extents: &extents, next_records: &cache, now };
+        let last_readings = self.readings();
         let mut earlier = BTreeMap::new();
-        earlier.extend(last_look.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
+        earlier.extend(last_readings.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
         let mut configs = BTreeMap::new();
         let reading = |offsets: &TopicOffsets| {
             let topic = image.topic_by_id(offsets.topic_id)?;
             let config = || image.topic_config(topic, node.node, &statics);
             let config = configs.entry(topic.id).or_insert_with(config);
-            Some(look.read(
+            Some(inputs.read(
                 offsets,
                 (topic, config),
                 earlier.get(&(&offsets.group, &offsets.topic)).copied(),
             ))
         };
-        *self.readings.lock() = Arc::new(all.iter().filter_map(reading).collect());
+        *self.readings.lock() = Arc::new(group_offsets.iter().filter_map(reading).collect());
     }
 }
 
-fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
-    all.iter().flat_map(|offsets| {
-        offsets.partitions.iter().map(|(index, offset, _)| ((offsets.topic_id, *index), *offset))
+fn rows(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
+    group_offsets.iter().flat_map(|offsets| {
+        offsets.partitions.iter().map(|(index, offset, _)| (PartitionId::new(offsets.topic_id, *index), *offset))
     })
 }
 
@@ -156,36 +156,36 @@ impl LagInputs<'_> {
         &self,
         offsets: &TopicOffsets,
         (topic, config): (&Topic, &TopicConfig),
-        earlier: Option<&Reading>,
-    ) -> Reading {
-        let mut threat = None;
+        earlier: Option<&GroupLag>,
+    ) -> GroupLag {
+        let mut retention_risk = None;
         let mut lost_at = TimestampMs::NONE;
         let mut is_losing = false;
         let position =
             GroupPosition::total(offsets.partitions.iter().map(|&(index, committed, unread)| {
-                let partition_id = (topic.id, index);
+                let partition_id = PartitionId::new(topic.id, index);
                 let extent = self.extents.get(&partition_id);
-                let decided = topic.bounds(index).start();
+                let log_start = topic.bounds(index).start();
                 let detail = Detail {
                     age_ms: extent.and_then(|extent| {
                         self.next_records.age_ms((partition_id, committed), extent, self.now)
                     }),
-                    deleted_unread: unread.total(committed, decided),
+                    deleted_unread: unread.total(committed, log_start),
                 };
                 let position =
                     GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
                 let pauses = self.image.retention_pauses(topic, index);
-                let counted_ms = position.age_ms.map(|age_ms| {
+                let effective_age_ms = position.age_ms.map(|age_ms| {
                     let written = TimestampMs(self.now.0.saturating_sub(age_ms));
                     self.now.since(pauses.aged_from(committed, written)).0
                 });
-                let counted = GroupPosition { age_ms: counted_ms, ..position };
-                threat = Threat::sooner(
-                    threat,
-                    extent.and_then(|extent| Threat::of(config, extent, counted)),
+                let effective = GroupPosition { age_ms: effective_age_ms, ..position };
+                retention_risk = RetentionRisk::sooner(
+                    retention_risk,
+                    extent.and_then(|extent| RetentionRisk::of(config, extent, effective)),
                 );
                 lost_at = lost_at.max(unread.lost_at());
-                is_losing |= unread.is_losing(committed, decided);
+                is_losing |= unread.is_losing(committed, log_start);
                 position
             }));
         // One deleted offset may be just a marker, so it counts as a loss only if the group had a
@@ -199,11 +199,11 @@ impl LagInputs<'_> {
             false => earlier.map_or(lost_at, |earlier| earlier.lost_at.max(lost_at)),
         };
         let is_active = is_active(offsets, self.now);
-        Reading {
+        GroupLag {
             group: offsets.group.clone(),
             topic: offsets.topic.clone(),
             position,
-            threat: threat.filter(|_| is_active),
+            retention_risk: retention_risk.filter(|_| is_active),
             has_lost_recently: is_active && is_within(lost_at, self.now, LOSS_REPORT_MS),
             lost_at,
         }
@@ -223,10 +223,10 @@ fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
 
 /// Measures the lag every few seconds, until the shutdown.
 pub(crate) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
-    while crate::tasks::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
+    while crate::tasks::sleep(Duration::from_millis(GROUP_LAG_INTERVAL_MS), &mut shutdown).await {
         tokio::select! {
             () = shutdown.wait() => return,
-            () = lags.look(&node) => {}
+            () = lags.measure(&node) => {}
         }
     }
 }
@@ -234,6 +234,7 @@ pub(crate) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shu
 #[cfg(test)]
 mod tests {
     use super::*;
+    use purlin_base::types::TopicId;
 
     #[test]
     fn a_daily_job_is_active_and_an_abandoned_group_is_not() {

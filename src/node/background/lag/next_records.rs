@@ -1,16 +1,17 @@
-//! The next record after each committed offset, cached so that a group that stands still costs one read. Pure.
+//! Caches the next record after each committed offset, so that a group that stands still costs one
+//! read. This module does no I/O.
 
 use super::leader::{Extent, Next};
-use super::{Extents, PartitionId};
+use super::Extents;
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use purlin_admin_api::lag;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::{Offset, TimestampMs};
+use purlin_base::types::{PartitionId, Offset, TimestampMs};
 use purlin_broker::kafka::CommittedAt;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Room for the offsets of one measurement, and for as many that tools have asked about since.
+/// The cache holds the offsets of one measurement, and as many more that tools have asked about.
 const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
 
 #[derive(Debug)]
@@ -25,7 +26,7 @@ struct Entry {
 
 impl Entry {
     /// Whether another read of a log with this extent would find the same.
-    fn holds(&self, now: &Extent) -> bool {
+    fn is_valid_for(&self, now: &Extent) -> bool {
         match self.next {
             Next::Nothing => now.end == self.end,
             Next::Record(offset, _) => {
@@ -58,7 +59,7 @@ impl NextRecords {
             let from = committed.max(extent.start);
             match self.partitions.get_mut(&partition_id).and_then(|entries| entries.get_mut(&from))
             {
-                Some(entry) if entry.holds(extent) => entry.is_used = true,
+                Some(entry) if entry.is_valid_for(extent) => entry.is_used = true,
                 _ if from < extent.end => {
                     missing.push((Reverse(extent.end.since(from)), partition_id, from))
                 }
@@ -71,8 +72,8 @@ impl NextRecords {
     }
 
     /// Stores what was read after `extents` were taken.
-    pub(super) fn learn(&mut self, extents: &Extents, found: Vec<(CommittedAt, Next)>) {
-        for ((partition_id, from), next) in found {
+    pub(super) fn store(&mut self, extents: &Extents, records: Vec<(CommittedAt, Next)>) {
+        for ((partition_id, from), next) in records {
             let Some(&Extent { last_stable, end, compacted, .. }) = extents.get(&partition_id)
             else {
                 continue;
@@ -101,7 +102,7 @@ impl NextRecords {
             .partitions
             .get(&partition_id)?
             .get(&from)
-            .filter(|entry| entry.holds(extent))?
+            .filter(|entry| entry.is_valid_for(extent))?
             .next
         {
             Next::Record(_, timestamp) => lag::age_ms(timestamp, now),
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
     use purlin_base::types::{PartitionIndex, TopicId};
 
-    const PARTITION_ID: PartitionId = (TopicId::ZERO, PartitionIndex(0));
+    const PARTITION_ID: PartitionId = PartitionId::new(TopicId::ZERO, PartitionIndex(0));
     const LOG: Extent = Extent {
         start: Offset(2),
         last_stable: Offset(20),
@@ -141,7 +142,7 @@ mod tests {
         let [requested] = cache.missing(&extents, offsets.into_iter())[..] else {
             panic!("one read")
         };
-        cache.learn(&extents, vec![(requested, next)]);
+        cache.store(&extents, vec![(requested, next)]);
         cache.forget_unused();
         !cache.missing(&Extents::from([(PARTITION_ID, later)]), offsets.into_iter()).is_empty()
     }
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn an_offset_that_no_group_has_any_more_is_forgotten() {
         let mut cache = NextRecords::default();
-        cache.learn(
+        cache.store(
             &Extents::from([(PARTITION_ID, LOG)]),
             vec![((PARTITION_ID, Offset(10)), Next::Nothing)],
         );

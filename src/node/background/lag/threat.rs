@@ -1,4 +1,4 @@
-//! Whether retention is about to delete a group's next record. Pure.
+//! Decides whether retention is about to delete a group's next record. This module does no I/O.
 
 use super::leader::Extent;
 use purlin_admin_api::lag::GroupPosition;
@@ -7,14 +7,14 @@ use purlin_settings::topic::{RETENTION_BYTES, RETENTION_MS};
 
 /// A limit of which a group's backlog has used more than three quarters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Threat {
+pub(crate) struct RetentionRisk {
     /// The name of the topic config.
     pub(crate) limit: &'static str,
     /// The time until the limit is reached, if the group makes no progress.
     pub(crate) left_ms: Option<i64>,
 }
 
-impl Threat {
+impl RetentionRisk {
     pub(super) fn of(
         config: &TopicConfig,
         extent: &Extent,
@@ -47,8 +47,8 @@ impl Threat {
         Self::sooner(by_time, by_size)
     }
 
-    pub(super) fn sooner(one: Option<Self>, other: Option<Self>) -> Option<Self> {
-        one.into_iter().chain(other).min_by_key(|threat| threat.left_ms.unwrap_or(i64::MAX))
+    pub(super) fn sooner(first: Option<Self>, second: Option<Self>) -> Option<Self> {
+        first.into_iter().chain(second).min_by_key(|retention_risk| retention_risk.left_ms.unwrap_or(i64::MAX))
     }
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use purlin_base::types::Offset;
 
     /// In a log of 100 offsets and 1,000 bytes.
-    fn threat(
+    fn retention_risk(
         limits: (i64, i64),
         lag: i64,
         age_ms: Option<i64>,
@@ -71,22 +71,22 @@ mod tests {
             bytes: 1_000,
         };
         let position = GroupPosition { lag: Some(lag), age_ms, deleted_unread: None };
-        Threat::within(limits, &extent, position).map(|threat| (threat.limit, threat.left_ms))
+        RetentionRisk::within(limits, &extent, position).map(|retention_risk| (retention_risk.limit, retention_risk.left_ms))
     }
 
     #[test]
     fn the_sooner_limit_warns_with_the_time_that_is_left() {
-        assert_eq!(threat((1_000, -1), 5, Some(800)), Some(("retention.ms", Some(200))));
-        assert_eq!(threat((1_000, -1), 5, Some(9_000)), Some(("retention.ms", Some(0))));
-        assert_eq!(threat((-1, 1_000), 80, Some(400)), Some(("retention.bytes", Some(100))));
-        assert_eq!(threat((500, 1_000), 80, Some(440)), Some(("retention.ms", Some(60))));
-        assert_eq!(threat((500, 1_000), 80, None), Some(("retention.bytes", None)));
+        assert_eq!(retention_risk((1_000, -1), 5, Some(800)), Some(("retention.ms", Some(200))));
+        assert_eq!(retention_risk((1_000, -1), 5, Some(9_000)), Some(("retention.ms", Some(0))));
+        assert_eq!(retention_risk((-1, 1_000), 80, Some(400)), Some(("retention.bytes", Some(100))));
+        assert_eq!(retention_risk((500, 1_000), 80, Some(440)), Some(("retention.ms", Some(60))));
+        assert_eq!(retention_risk((500, 1_000), 80, None), Some(("retention.bytes", None)));
     }
 
     #[test]
     fn a_group_that_keeps_up_or_has_only_markers_left_is_safe() {
-        assert_eq!(threat((1_000, 1_000), 50, Some(700)), None);
-        assert_eq!(threat((-1, -1), 100, Some(i64::MAX)), None);
-        assert_eq!(threat((0, 0), 100, Some(0)), None);
+        assert_eq!(retention_risk((1_000, 1_000), 50, Some(700)), None);
+        assert_eq!(retention_risk((-1, -1), 100, Some(i64::MAX)), None);
+        assert_eq!(retention_risk((0, 0), 100, Some(0)), None);
     }
 }

@@ -118,12 +118,13 @@ fn repair_one(
     let name = partition.topic_partition();
     let image = metadata.image();
     let topic = image.topic_by_id(partition.topic_id());
-    let Some(decided) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
-    let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
+    let Some(partition_state) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
+    let others = partition_state.replicas.iter().filter(|id| **id != reconciler.node);
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
-    // The leader is asked last: it is the busiest, and the only peer that would pass a loss on.
-    peers.sort_dyn_by_key(|peer| decided.leader == Some(peer.id));
+    // The leader is asked last, because it is the busiest, and the only peer that would spread a
+    // loss of records.
+    peers.sort_dyn_by_key(|peer| partition_state.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
     let throttles = || reconciler.throttles(&metadata.image());
     let rate = || throttles().rate(partition.topic_id(), name.partition).bytes_per_second;
@@ -150,7 +151,7 @@ fn repair_one(
         let (rank, batches) = runtime.block_on(async {
             tokio::select! {
                 () = shutdown.wait() => None,
-                found = query => found,
+                result = query => result,
             }
         })?;
         // The peer that answered is asked first next time, so that a timeout is not repeated.
@@ -222,12 +223,12 @@ async fn sync_evidence(
         let is_done = spawn::blocking("durable offsets", move || {
             let node = reconciler.node;
             let is_current =
-                image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
+                image.broker(node).is_some_and(|broker| broker.incarnation == reconciler.incarnation);
             let assigned = |topic: TopicId, index: PartitionIndex| {
-                let decided = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                let partition_state = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
                 !is_current
                     || reconciler.table.by_id(topic, index).is_some()
-                    || decided().is_some_and(|decided| decided.replicas.contains(&node))
+                    || partition_state().is_some_and(|partition_state| partition_state.replicas.contains(&node))
             };
             let logs = &reconciler.shared;
             let refreshed = logs.refresh_quarantine();

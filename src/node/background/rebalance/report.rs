@@ -9,14 +9,14 @@ use purlin_metadata::state::rebalance;
 
 pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
     let HealingStatus { down, disks, .. } = metadata.rebalance().healing_status();
-    let mut all = Vec::new();
-    let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
+    let mut findings = Vec::new();
+    let mut add = |code: codes::Code, message: String| findings.push(code.finding(message));
     // The status is a step behind, and nodes that have just returned must not degrade the cluster.
     let image = metadata.image();
     let paused = down
         .iter()
-        .filter(|one| one.state == DownState::Paused && !image.state().is_active(one.node));
-    let paused: Vec<String> = paused.map(|one| one.node.to_string()).collect();
+        .filter(|entry| entry.state == DownState::Paused && !image.state().is_active(entry.node));
+    let paused: Vec<String> = paused.map(|entry| entry.node.to_string()).collect();
     if !paused.is_empty() {
         let message = format!(
             "nodes {} went down together, so none is replaced; start them, or run `purlin node \
@@ -57,7 +57,7 @@ pub(crate) fn findings(metadata: &purlin_metadata::Handle) -> Vec<Finding> {
             }
         }
     }
-    all
+    findings
 }
 
 /// The findings about racks. Only the controller reports them, and it visits every partition.
@@ -83,12 +83,12 @@ pub(crate) fn metrics(out: &mut Page, metadata: &purlin_metadata::Handle) {
         ("replacing", DownState::Replacing),
         ("replaced", DownState::Replaced),
     ];
-    let count = |state| down.iter().filter(|one| one.state == state).count();
+    let count = |state| down.iter().filter(|node| node.state == state).count();
     let rows = states.map(|(name, state)| ([name.to_owned()], count(state)));
     let help = "Brokers that are down, by the stage of their replacement; on the controller.";
     out.gauges("purlin_replacement_brokers", help, ["state"], rows);
     let sum =
-        |part: fn(&Progress) -> usize| down.iter().map(|one| part(&one.progress)).sum::<usize>();
+        |part: fn(&Progress) -> usize| down.iter().map(|node| part(&node.progress)).sum::<usize>();
     let rows = [
         ("moving", sum(|progress| progress.moving)),
         ("queued", sum(|progress| progress.queued)),
