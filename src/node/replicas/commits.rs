@@ -1,9 +1,10 @@
-//! Records in the metadata what this node's leaders commit of older epochs (decision 010).
+//! Records in the metadata how far this node's leaders commit records of older leader epochs
+//! (decision 010).
 
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::PartitionId;
 use purlin_metadata::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
 use purlin_metadata::{Handle, Image};
@@ -14,17 +15,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-type PartitionId = (TopicId, PartitionIndex);
+
 
 /// The partitions whose leaders wait for a commit to be recorded. Each leader keeps asking until it
 /// is.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct PendingCommits {
     partition_ids: Mutex<BTreeSet<PartitionId>>,
     added: Notify,
 }
 
-impl Wanted {
+impl PendingCommits {
     pub(crate) fn add(&self, partition_ids: impl IntoIterator<Item = PartitionId>) {
         self.partition_ids.lock().extend(partition_ids);
         self.added.notify_one();
@@ -50,16 +51,16 @@ pub(crate) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<Ad
 
 /// Proposes the commits that leaders wait for, until the shutdown.
 pub(crate) async fn record(
-    wanted: &Wanted,
+    pending: &PendingCommits,
     table: &Table,
     metadata: &Handle,
     mut shutdown: Shutdown,
 ) {
     let recording = async {
         loop {
-            let partition_ids = wanted.take().await;
+            let partition_ids = pending.take().await;
             let partitions =
-                partition_ids.iter().filter_map(|at| table.by_id(at.0, at.1)).collect();
+                partition_ids.iter().filter_map(|id| table.by_id(id.topic_id, id.partition)).collect();
             let image = metadata.image();
             // This runs on a blocking thread, because a partition's lock can be held across a hung
             // write.
@@ -69,7 +70,7 @@ pub(crate) async fn record(
                 metadata.advance_bounds(commands.unwrap_or_default(), deadline).await
             {
                 purlin_base::debug!(%error, "commits were not recorded; retrying");
-                wanted.add(partition_ids);
+                pending.add(partition_ids);
             }
             sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }

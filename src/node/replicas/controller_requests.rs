@@ -3,16 +3,16 @@
 //!
 //! Invariants:
 //! - At most one batch is under way, so the proposals of a partition are sent in order.
-//! - A proposal that was refused for certain is handed back to its partition. One whose fate is
-//!   unknown is proposed again as it was: the leader counts with the union meanwhile, and if the
-//!   change did happen, the newer partition epoch refuses the repetition.
+//! - A proposal that was refused for certain is handed back to its partition. One whose outcome is
+//! unknown is proposed again as it was: the leader uses the union of both ISRs meanwhile, and if
+//! the change did happen, the newer partition epoch refuses the repetition.
 
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
 use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionId, TopicId};
 use purlin_metadata::state::{
     AlterPartitions, Command, IsrChange, LeaderRecoveryState, RefusalKind, ReplicasFailed, Response,
 };
@@ -27,29 +27,29 @@ use tokio::sync::{Notify, watch};
 /// ISR changes and storage failures that go to the controller in one command.
 const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
 
-/// How long one batch may take before its fate counts as unknown.
+/// How long one batch may take before its outcome counts as unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed batch is proposed again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-type PartitionId = (TopicId, PartitionIndex);
+
 
 /// The proposals that wait for the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerRequests {
-    waiting: Mutex<Waiting>,
-    soon: Notify,
+    waiting: Mutex<QueuedRequests>,
+    wake: Notify,
     /// Notified whenever a report of failures has completed.
     reported: watch::Sender<()>,
     pub(crate) counts: Counts,
     pub(crate) evidence: Arc<Evidence>,
-    pub(crate) commits: super::commits::Wanted,
+    pub(crate) commits: super::commits::PendingCommits,
 }
 
 /// The queued requests. They are bounded by this node's partitions, because a newer proposal
 /// replaces the older one.
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueuedRequests {
     isr: BTreeMap<PartitionId, IsrProposal>,
     /// Replicas whose storage has failed.
     failed: BTreeSet<PartitionId>,
@@ -57,15 +57,15 @@ struct Waiting {
     lost: BTreeSet<PartitionId>,
     /// Replicas that failed and were not opened again. They are not reported as merely lacking
     /// records.
-    out: BTreeSet<PartitionId>,
+    offline: BTreeSet<PartitionId>,
     /// The replicas that are being reported. The request is repeated until it gets a response.
     reporting: BTreeSet<PartitionId>,
 }
 
-impl Waiting {
+impl QueuedRequests {
     /// Queues a report that a replica lacks records, unless it has failed altogether.
-    fn lose(&mut self, partition_id: PartitionId) {
-        if !self.out.contains(&partition_id) {
+    fn queue_loss(&mut self, partition_id: PartitionId) {
+        if !self.offline.contains(&partition_id) {
             self.lost.insert(partition_id);
         }
     }
@@ -98,7 +98,7 @@ impl Request {
                 let requester = (node_id, broker_epoch);
                 let changes = proposals
                     .iter()
-                    .map(|(at, proposal)| change(requester, *at, proposal))
+                    .map(|(partition_id, proposal)| change(requester, *partition_id, proposal))
                     .collect();
                 Command::AlterPartitions(AlterPartitions { node_id, broker_epoch, changes })
             }
@@ -111,7 +111,7 @@ pub(crate) enum ProposalOutcome<T> {
     /// One outcome for each item.
     Responded(T),
     /// The command was certainly not applied.
-    NotDone,
+    NotApplied,
     /// The command may or may not have been applied.
     Unknown,
 }
@@ -120,7 +120,7 @@ impl ControllerRequests {
     /// Queues a leader's proposal to change its ISR.
     pub(crate) fn isr(&self, partition_id: PartitionId, proposal: IsrProposal) {
         self.waiting.lock().isr.insert(partition_id, proposal);
-        self.soon.notify_one();
+        self.wake.notify_one();
     }
 
     /// Queues a report that a replica's storage has failed.
@@ -128,29 +128,29 @@ impl ControllerRequests {
         let mut waiting = self.waiting.lock();
         waiting.failed.insert(partition_id);
         waiting.lost.remove(&partition_id);
-        waiting.out.insert(partition_id);
+        waiting.offline.insert(partition_id);
         drop(waiting);
-        self.soon.notify_one();
+        self.wake.notify_one();
     }
 
     /// Queues a report that a replica lacks records that it once had on disk, so that it is not
     /// elected for them.
     pub(crate) fn lost(&self, partition_id: PartitionId) {
-        self.waiting.lock().lose(partition_id);
-        self.soon.notify_one();
+        self.waiting.lock().queue_loss(partition_id);
+        self.wake.notify_one();
     }
 
     /// Notes that a replica was opened. If it had failed, it is now reported as only lacking
     /// records, so that it can rejoin the ISR.
     pub(crate) fn opened(&self, partition_id: PartitionId) {
-        if self.waiting.lock().out.remove(&partition_id) {
+        if self.waiting.lock().offline.remove(&partition_id) {
             self.lost(partition_id);
         }
     }
 
     /// Forgets the failed replicas of a deleted topic.
     pub(crate) fn forget(&self, topic: TopicId) {
-        self.waiting.lock().out.retain(|(of, _)| *of != topic);
+        self.waiting.lock().offline.retain(|id| id.topic_id != topic);
     }
 
     fn take(&self) -> Batch {
@@ -161,8 +161,8 @@ impl ControllerRequests {
         {
             isr.push(first);
         }
-        let failed = first_of(&mut waiting.failed);
-        let lost = first_of(&mut waiting.lost);
+        let failed = take_batch_of(&mut waiting.failed);
+        let lost = take_batch_of(&mut waiting.lost);
         waiting.reporting.extend(failed.iter().chain(&lost));
         Batch { isr, failed, lost }
     }
@@ -185,18 +185,18 @@ impl ControllerRequests {
     pub(crate) fn completed(
         &self,
         request: Request,
-        fate: ProposalOutcome<Response>,
+        outcome: ProposalOutcome<Response>,
         table: &Table,
         before: &Image,
     ) -> bool {
         match request {
             Request::Failures { partition_ids, usable } => {
-                let again = to_report_again(&partition_ids, fate);
+                let again = to_report_again(&partition_ids, outcome);
                 let done = again.is_empty();
                 self.reported(&partition_ids, usable, again);
                 done
             }
-            Request::Isrs(proposals) => isrs_completed(self, proposals, fate, table, before),
+            Request::Isrs(proposals) => isrs_completed(self, proposals, outcome, table, before),
         }
     }
 
@@ -222,7 +222,7 @@ impl ControllerRequests {
             }
             for partition_id in again {
                 if usable {
-                    waiting.lose(partition_id);
+                    waiting.queue_loss(partition_id);
                 } else {
                     waiting.failed.insert(partition_id);
                 }
@@ -234,8 +234,8 @@ impl ControllerRequests {
     /// Waits until the controller has answered for every failure and loss that was found so far.
     /// Before that this node must not say that it is ready: it could be elected for what it lost.
     pub(crate) async fn all_reported(&self) {
-        let mut news = self.reported.subscribe();
-        while !self.is_all_reported() && news.changed().await.is_ok() {}
+        let mut completions = self.reported.subscribe();
+        while !self.is_all_reported() && completions.changed().await.is_ok() {}
     }
 
     pub(crate) fn is_all_reported(&self) -> bool {
@@ -244,7 +244,7 @@ impl ControllerRequests {
     }
 }
 
-fn first_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> {
+fn take_batch_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> {
     let mut first = Vec::new();
     while first.len() < ISR_CHANGES_PER_COMMAND_MAX
         && let Some(partition_id) = partition_ids.pop_first()
@@ -283,15 +283,15 @@ async fn propose_batches(
         if controller_requests.is_empty() {
             tokio::select! {
                 () = shutdown.wait() => return,
-                () = controller_requests.soon.notified() => {}
+                () = controller_requests.wake.notified() => {}
             }
         }
         let mut again = false;
         for request in controller_requests.requests() {
             let before = broker.metadata.image();
             let command = request.command(broker.node_id(), broker.epoch());
-            let fate = propose(&broker.metadata, command).await;
-            again |= !controller_requests.completed(request, fate, table, &before);
+            let outcome = propose(&broker.metadata, command).await;
+            again |= !controller_requests.completed(request, outcome, table, &before);
         }
         if again && !crate::tasks::sleep(PAUSE, &mut shutdown).await {
             return;
@@ -303,23 +303,23 @@ async fn propose_batches(
 fn isrs_completed(
     controller_requests: &ControllerRequests,
     proposals: Vec<(PartitionId, IsrProposal)>,
-    fate: ProposalOutcome<Response>,
+    outcome: ProposalOutcome<Response>,
     table: &Table,
     before: &Image,
 ) -> bool {
-    let refuse = |(topic, partition): PartitionId, proposal: &IsrProposal| {
-        if let Some(partition) = table.by_id(topic, partition) {
+    let refuse = |id: PartitionId, proposal: &IsrProposal| {
+        if let Some(partition) = table.by_id(id.topic_id, id.partition) {
             partition.isr_refused(proposal.partition_epoch);
         }
     };
-    match fate {
+    match outcome {
         ProposalOutcome::Responded(Response::AlterPartitions(results)) => {
             for ((partition_id, proposal), result) in proposals.iter().zip(results) {
                 match result {
                     // The partition learns its new ISR from the metadata.
                     Ok(_) => count(controller_requests, before, *partition_id, proposal),
                     Err(refusal) => {
-                        purlin_base::debug!(topic = %partition_id.0, partition = %partition_id.1, %refusal, "no other ISR");
+                        purlin_base::debug!(topic = %partition_id.topic_id, partition = %partition_id.partition, %refusal, "no other ISR");
                         controller_requests.counts.isr_refused.add_one();
                         // Other refusals may be for a repetition of a change that was applied.
                         if refusal.kind.settles_isr_change() {
@@ -333,7 +333,7 @@ fn isrs_completed(
         ProposalOutcome::Responded(other) => {
             unreachable!("invariant: AlterPartitions is answered in kind, not {other:?}")
         }
-        ProposalOutcome::NotDone | ProposalOutcome::Unknown => {
+        ProposalOutcome::NotApplied | ProposalOutcome::Unknown => {
             controller_requests.requeue(proposals);
             false
         }
@@ -344,10 +344,10 @@ fn isrs_completed(
 fn count(
     controller_requests: &ControllerRequests,
     before: &Image,
-    (topic, partition): PartitionId,
+    id: PartitionId,
     proposal: &IsrProposal,
 ) {
-    let known = before.topic_by_id(topic).and_then(|topic| topic.partition(partition));
+    let known = before.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
     match known.map(|known| known.isr.len().cmp(&proposal.isr.len())) {
         Some(std::cmp::Ordering::Greater) => controller_requests.counts.isr_shrinks.add_one(),
         Some(std::cmp::Ordering::Less) => controller_requests.counts.isr_expands.add_one(),
@@ -356,12 +356,12 @@ fn count(
 }
 
 fn change(
-    (me, own_epoch): (NodeId, BrokerEpoch),
-    (topic_id, partition): PartitionId,
+    (node_id, own_epoch): (NodeId, BrokerEpoch),
+    PartitionId { topic_id, partition }: PartitionId,
     proposal: &IsrProposal,
 ) -> IsrChange {
     let member = |(node, epoch): &(_, Option<BrokerEpoch>)| {
-        let own = (*node == me).then_some(own_epoch);
+        let own = (*node == node_id).then_some(own_epoch);
         // A member without a registration is refused, as it should be.
         (*node, own.or(*epoch).unwrap_or(BrokerEpoch(-1)))
     };
@@ -377,13 +377,13 @@ fn change(
 }
 
 /// The failures that have to be reported again. Reporting one twice is harmless.
-fn to_report_again(failed: &[PartitionId], fate: ProposalOutcome<Response>) -> Vec<PartitionId> {
-    let results = match fate {
+fn to_report_again(failed: &[PartitionId], outcome: ProposalOutcome<Response>) -> Vec<PartitionId> {
+    let results = match outcome {
         ProposalOutcome::Responded(Response::ReplicasFailed(results)) => results,
         ProposalOutcome::Responded(other) => {
             unreachable!("invariant: ReplicasFailed is answered in kind, not {other:?}")
         }
-        ProposalOutcome::NotDone | ProposalOutcome::Unknown => return failed.to_vec(),
+        ProposalOutcome::NotApplied | ProposalOutcome::Unknown => return failed.to_vec(),
     };
     let mut again = Vec::new();
     for (partition_id, result) in failed.iter().zip(results) {
@@ -399,7 +399,7 @@ fn to_report_again(failed: &[PartitionId], fate: ProposalOutcome<Response>) -> V
                 again.push(*partition_id);
             }
             Err(refusal) => {
-                let (topic, partition) = partition_id;
+                let PartitionId { topic_id: topic, partition } = partition_id;
                 purlin_base::warn!(%topic, %partition, %refusal, "a failed replica stays as it is");
             }
         }
@@ -415,7 +415,7 @@ async fn propose(metadata: &Handle, command: Command) -> ProposalOutcome<Respons
             | purlin_metadata::Error::Overloaded),
         )) => {
             purlin_base::debug!(%error, "the controller was not reached");
-            ProposalOutcome::NotDone
+            ProposalOutcome::NotApplied
         }
         Ok(Err(error)) => {
             purlin_base::debug!(%error, "whether the ISRs changed is not known");
@@ -428,9 +428,10 @@ async fn propose(metadata: &Handle, command: Command) -> ProposalOutcome<Respons
 #[cfg(test)]
 mod tests {
     use super::*;
+    use purlin_base::types::PartitionIndex;
     use purlin_metadata::state::Refusal;
 
-    const PARTITION_ID: PartitionId = (TopicId([3; 16]), PartitionIndex(0));
+    const PARTITION_ID: PartitionId = PartitionId::new(TopicId([3; 16]), PartitionIndex(0));
 
     fn is_all_reported(controller_requests: &ControllerRequests) -> bool {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
@@ -440,7 +441,7 @@ mod tests {
         runtime.expect("a runtime").block_on(waiting)
     }
 
-    /// The first time nobody takes it, the second time its fate is unknown, the third time the
+    /// The first time nobody takes it, the second time its outcome is unknown, the third time the
     /// process has a newer registration.
     #[test]
     fn a_node_is_not_ready_before_the_controller_knows_what_it_lost() {
@@ -449,17 +450,17 @@ mod tests {
         controller_requests.lost(PARTITION_ID);
         let stale = Err(Refusal::new(RefusalKind::StaleBrokerEpoch, "registered anew"));
         let stale = ProposalOutcome::Responded(Response::ReplicasFailed(vec![stale]));
-        for fate in [ProposalOutcome::NotDone, ProposalOutcome::Unknown, stale] {
+        for outcome in [ProposalOutcome::NotApplied, ProposalOutcome::Unknown, stale] {
             assert!(!is_all_reported(&controller_requests));
             let batch = controller_requests.take();
             assert_eq!(batch.lost, [PARTITION_ID], "it is told again");
             assert!(!is_all_reported(&controller_requests), "no answer yet");
-            controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, fate));
+            controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, outcome));
         }
         assert!(!is_all_reported(&controller_requests));
         let batch = controller_requests.take();
-        let fate = ProposalOutcome::Responded(Response::ReplicasFailed(vec![Ok(())]));
-        controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, fate));
+        let outcome = ProposalOutcome::Responded(Response::ReplicasFailed(vec![Ok(())]));
+        controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, outcome));
         assert!(is_all_reported(&controller_requests) && controller_requests.is_empty());
     }
 

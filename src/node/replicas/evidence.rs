@@ -4,7 +4,7 @@ use crate::membership::broker::Broker;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionId};
 use purlin_metadata::limits::CONTROL_RETRY_MS;
 use purlin_metadata::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS};
 use purlin_metadata::state::recovery::{Inspection, LogReport, LogReports, Provenance, Trust};
@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-type PartitionId = (TopicId, PartitionIndex);
+
 
 /// The history of this node's replicas, which their logs cannot show.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
     replicas: Mutex<Replicas>,
-    soon: Notify,
+    wake: Notify,
 }
 
 /// What is known of each replica on this node.
@@ -41,7 +41,7 @@ impl Replicas {
         self.provenance.get(&partition_id).copied().unwrap_or_default()
     }
 
-    fn note(&mut self, partition_id: PartitionId, event: fn(&mut Provenance)) {
+    fn update(&mut self, partition_id: PartitionId, event: fn(&mut Provenance)) {
         let provenance = self.provenance.entry(partition_id).or_default();
         event(provenance);
         if provenance.is_suspect() {
@@ -55,19 +55,20 @@ impl Replicas {
 impl Evidence {
     /// Notes that a replica lacks records that were durable.
     pub(crate) fn lost(&self, partition_id: PartitionId) {
-        self.replicas.lock().note(partition_id, Provenance::note_loss);
+        self.replicas.lock().update(partition_id, Provenance::note_loss);
     }
 
+    /// Notes that a replica may have discarded records.
     pub(crate) fn suspect(&self, partition_id: PartitionId) {
-        self.replicas.lock().note(partition_id, Provenance::note_discard);
+        self.replicas.lock().update(partition_id, Provenance::note_discard);
     }
 
-    /// Notes that a replica is as a clean stop left it.
+    /// Notes that a replica is unchanged since a clean stop.
     pub(crate) fn stopped(&self, partition_id: PartitionId) {
-        self.replicas.lock().note(partition_id, Provenance::note_clean_stop);
+        self.replicas.lock().update(partition_id, Provenance::note_clean_stop);
     }
 
-    /// Whether a clean stop vouches for a replica.
+    /// Whether a clean stop now would prove that the replica is complete.
     pub(crate) fn covers_replica(&self, partition_id: PartitionId) -> bool {
         self.replicas.lock().of(partition_id).can_vouch()
     }
@@ -86,7 +87,7 @@ impl Evidence {
         if in_sync {
             let was_incomplete = replicas.of(partition_id).trust() == Trust::Incomplete;
             replicas.caught_up |= was_incomplete;
-            replicas.note(partition_id, Provenance::note_in_sync);
+            replicas.update(partition_id, Provenance::note_in_sync);
         }
         if electing {
             replicas.electing.insert(partition_id);
@@ -113,7 +114,7 @@ impl Evidence {
 
     pub(crate) fn report_soon(&self) {
         if self.is_electing() {
-            self.soon.notify_one();
+            self.wake.notify_one();
         }
     }
 
@@ -127,7 +128,7 @@ impl Evidence {
         let electing = self.replicas.lock().electing.clone();
         let describe = |partition_id: PartitionId| {
             let trust = self.replicas.lock().of(partition_id).trust();
-            Some((partition_id, describe(&*table.by_id(partition_id.0, partition_id.1)?, trust)?))
+            Some((partition_id, describe(&*table.by_id(partition_id.topic_id, partition_id.partition)?, trust)?))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();
         let batch = |logs: &[_]| LogReports { node_id, broker_epoch, logs: logs.to_vec() };
@@ -143,7 +144,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     if offsets.flushed < summary.end {
         partition.request_flush();
     }
-    let (inside, beyond): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
+    let (within_log, beyond_end): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
         summary.corruption.iter().partition(|range| range.from < summary.end);
     // Corruption below the log start is ignored, so that the only complete log does not lose to a
     // shorter one.
@@ -157,8 +158,8 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
         flushed: offsets.flushed,
         high_watermark: offsets.high_watermark,
         epochs: summary.epochs,
-        holes: inside.iter().map(live).sum(),
-        lost_tail: beyond.iter().any(|range| range.kind == CorruptionKind::Corrupt),
+        holes: within_log.iter().map(live).sum(),
+        lost_tail: beyond_end.iter().any(|range| range.kind == CorruptionKind::Corrupt),
         lacks_committed: partition.history().lacks_committed(),
     };
     inspection.report(trust)
@@ -189,7 +190,7 @@ pub(crate) async fn report(
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
             let repeats = evidence.is_electing();
             tokio::select! {
-                () = evidence.soon.notified() => {}
+                () = evidence.wake.notified() => {}
                 () = tokio::time::sleep(Duration::from_millis(REPEAT_MS)), if repeats => {}
             }
         }

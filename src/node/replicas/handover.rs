@@ -25,7 +25,7 @@ const LEAVE_MS_MAX: u64 = 10_000;
 const REDIRECT_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(1);
 /// A handover that takes longer is polled less often, and may well be ended by a kill.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_HANDOVER: Duration = Duration::from_secs(1);
 
 /// The stage of a stopping node's last upload to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,18 +34,18 @@ pub(crate) enum Upload {
     Held,
     Running,
     /// The upload has ended, or is not needed.
-    Over,
+    Finished,
 }
 
 /// A leader's response for one transfer, if it has that replica.
 pub fn readiness(
     table: &Table,
-    question: HandoverRequest,
+    request: HandoverRequest,
     transfer: &Transfer,
 ) -> Option<Readiness> {
     let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
     let replica = table.by_id(topic_id, partition)?;
-    let drain = match question {
+    let drain = match request {
         HandoverRequest::Approach => replica.handover().approach(leader_epoch, successor),
         HandoverRequest::Drain => replica.handover().hand_over(leader_epoch, successor),
         HandoverRequest::Collect(registration) => {
@@ -82,17 +82,17 @@ impl Backlogs {
 
     /// Seals the partitions that this node leads, and returns their backlogs. It never blocks.
     pub fn poll(&mut self) -> Vec<Backlog> {
-        for (replica, known) in &mut self.replicas {
+        for (replica, last_backlog) in &mut self.replicas {
             let partition = replica.topic_partition().partition;
             let backlog = |missing| Backlog { topic_id: replica.topic_id(), partition, missing };
             match replica.handover().prepare_stop() {
-                Poll::Ready(missing) => *known = missing.map(Some).map(backlog),
+                Poll::Ready(missing) => *last_backlog = missing.map(Some).map(backlog),
                 // A locked replica keeps its last known backlog, because among many busy ones some
                 // replica is always locked.
-                Poll::Pending => *known = known.take().or_else(|| Some(backlog(None))),
+                Poll::Pending => *last_backlog = last_backlog.take().or_else(|| Some(backlog(None))),
             }
         }
-        self.replicas.iter().filter_map(|(_, known)| known.clone()).collect()
+        self.replicas.iter().filter_map(|(_, last_backlog)| last_backlog.clone()).collect()
     }
 }
 
@@ -115,9 +115,9 @@ pub(crate) async fn leave(
             state: image.state(),
             voters: &voters,
             backlogs: &backlogs.poll(),
-            has_quorum: !quorum.is_without_quorum() && status.gone.is_none(),
+            has_quorum: !quorum.is_without_quorum() && status.exit_reason.is_none(),
             may_stop: status.may_stop,
-            has_saved: *upload.borrow() == Upload::Over,
+            has_saved: *upload.borrow() == Upload::Finished,
         };
         match sequence.next(began.elapsed().as_millis() as u64, &facts) {
             StopStep::Wait => {}
@@ -139,7 +139,7 @@ pub(crate) async fn leave(
                 return broker.metadata.handover().collect_last_records(collection).await;
             }
         }
-        if !is_slow && began.elapsed() >= SLOW {
+        if !is_slow && began.elapsed() >= SLOW_HANDOVER {
             is_slow = true;
             record_promised(reconciler, facts.backlogs).await;
         }
@@ -164,7 +164,7 @@ async fn record_promised(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
         purlin_base::info!(partitions, "waiting up to {STOP_MS_MAX} ms for followers to catch up");
         let reconciler = Arc::clone(reconciler);
         let record = spawn::blocking("promised offsets", move || reconciler.record_promised());
-        let _ = timeout(SLOW, record).await;
+        let _ = timeout(SLOW_HANDOVER, record).await;
     }
 }
 
@@ -191,23 +191,23 @@ pub(crate) async fn redirect_producers(
     quorum: &QuorumMonitor,
     sockets: &ClientSockets,
 ) {
-    let is_useful = || {
+    let has_producers_to_redirect = || {
         let image = broker.metadata.image();
         let own = broker.node_id();
         let is_successor = |id| id != own && image.state().is_active(id);
         sockets.has_producers() && image.brokers().any(|other| is_successor(other.id))
     };
-    if !broker.status().borrow().may_stop || !is_useful() {
+    if !broker.status().borrow().may_stop || !has_producers_to_redirect() {
         return;
     }
     purlin_base::info!("directing producers to the new leaders");
-    let useless = async {
-        while is_useful() {
+    let until_redirected = async {
+        while has_producers_to_redirect() {
             sleep(20 * POLL).await;
         }
     };
     tokio::select! {
-        _ = timeout(REDIRECT_MAX, useless) => {}
+        _ = timeout(REDIRECT_MAX, until_redirected) => {}
         () = quorum.quorum_lost() => {}
     }
 }

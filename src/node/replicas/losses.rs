@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Partitions by topic, or all.
-type Chosen = Option<BTreeMap<String, Vec<i32>>>;
+type Selection = Option<BTreeMap<String, Vec<i32>>>;
 
-fn includes(chosen: &Chosen, name: &TopicPartition) -> bool {
-    chosen.as_ref().is_none_or(|chosen| {
-        chosen.get(name.topic.as_str()).is_some_and(|all| all.contains(&name.partition.0))
+fn includes(selection: &Selection, name: &TopicPartition) -> bool {
+    selection.as_ref().is_none_or(|selection| {
+        selection.get(name.topic.as_str()).is_some_and(|indexes| indexes.contains(&name.partition.0))
     })
 }
 
@@ -24,11 +24,11 @@ fn includes(chosen: &Chosen, name: &TopicPartition) -> bool {
 pub(crate) async fn acknowledge(
     metadata: &Handle,
     logs: &Arc<Shared>,
-    chosen: Chosen,
+    selection: Selection,
 ) -> Result<Vec<(String, i32)>, String> {
-    let mut cleared = in_metadata(metadata, &chosen).await?;
+    let mut cleared = acknowledge_in_metadata(metadata, &selection).await?;
     let logs = Arc::clone(logs);
-    let files = spawn::blocking("acknowledge loss", move || in_quarantine(&logs, &chosen)).await;
+    let files = spawn::blocking("acknowledge loss", move || acknowledge_in_quarantine(&logs, &selection)).await;
     cleared.extend(files.ok_or("see the node's log")?.map_err(|error| error.to_string())?);
     for partition in &cleared {
         purlin_base::warn!(%partition, "an operator acknowledged a loss");
@@ -36,7 +36,7 @@ pub(crate) async fn acknowledge(
     Ok(cleared.into_iter().map(|name| (name.topic.to_string(), name.partition.0)).collect())
 }
 
-async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPartition>, String> {
+async fn acknowledge_in_metadata(metadata: &Handle, selection: &Selection) -> Result<Vec<TopicPartition>, String> {
     let image = metadata.image();
     let all =
         image.topics().flat_map(|topic| topic.partitions().map(move |(index, _)| (topic, index)));
@@ -50,7 +50,7 @@ async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPart
                 topic.partition(index)?.leader_epoch,
                 Bound::LossAcknowledged,
             );
-            includes(chosen, &name).then_some((name, advance))
+            includes(selection, &name).then_some((name, advance))
         },
     );
     let (names, advances): (Vec<_>, Vec<_>) = risky.unzip();
@@ -58,25 +58,25 @@ async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPart
     let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
     committed.map_err(|error| error.to_string())?;
     let image = metadata.image();
-    let is_open = |name: &&TopicPartition| {
+    let is_unacknowledged = |name: &&TopicPartition| {
         image
             .topic_by_name(name.topic.as_str())
             .is_some_and(|topic| topic.had_unacknowledged_risk(name.partition))
     };
-    match names.iter().find(is_open) {
+    match names.iter().find(is_unacknowledged) {
         Some(name) => Err(format!("{name} has just changed its leader; run this command again")),
         None => Ok(names),
     }
 }
 
-fn in_quarantine(
+fn acknowledge_in_quarantine(
     logs: &Shared,
-    chosen: &Chosen,
+    selection: &Selection,
 ) -> Result<Vec<TopicPartition>, purlin_storage::Error> {
     logs.refresh_quarantine()?;
     let mut cleared = Vec::new();
     for file in logs.integrity().quarantined.iter().filter(|file| file.reason.is_loss()) {
-        if let Some(name) = TopicPartition::parse(&file.log).filter(|name| includes(chosen, name)) {
+        if let Some(name) = TopicPartition::parse(&file.log).filter(|name| includes(selection, name)) {
             logs.acknowledge_loss(file)?;
             cleared.push(name);
         }

@@ -121,7 +121,7 @@ pub(crate) async fn monitor(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) 
         () = shutdown.wait() => {}
         () = measure_silence(&quorum) => {}
         () = probe(&quorum) => {}
-        () = switch(&quorum) => {}
+        () = switch_read_only(&quorum) => {}
         () = release_waiting(&quorum) => {}
     }
 }
@@ -153,8 +153,8 @@ async fn probe(quorum: &QuorumMonitor) {
         let probes = others.map(|broker| async {
             let is_up = matches!(
                 quorum.broker.peers.probe(&broker.rpc).await,
-                Alive::Responds(found)
-                    if found.cluster_id == image.cluster_id() && found.node_id == broker.id
+                Alive::Responds(identity)
+                    if identity.cluster_id == image.cluster_id() && identity.node_id == broker.id
             );
             is_up.then_some(broker.id)
         });
@@ -164,7 +164,7 @@ async fn probe(quorum: &QuorumMonitor) {
     }
 }
 
-async fn switch(quorum: &QuorumMonitor) {
+async fn switch_read_only(quorum: &QuorumMonitor) {
     let mut was_lost = false;
     let mut seen_alive = BTreeSet::new();
     loop {
@@ -216,7 +216,7 @@ async fn release_waiting(quorum: &QuorumMonitor) {
                 table
                     .active()
                     .iter()
-                    .for_each(|one| one.health().release_stalled(LEASELESS_WAIT_MS_MAX));
+                    .for_each(|partition| partition.health().release_stalled(LEASELESS_WAIT_MS_MAX));
             };
             spawn::blocking("lease", release).await;
             // This pause bounds the cost with many partitions.
@@ -240,18 +240,18 @@ fn outage(quorum: &QuorumMonitor) -> Option<Outage> {
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
 /// them at once, and also writes the checkpoints, which are durable.
 pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: Shutdown) {
-    let look = Duration::from_millis(WATERMARKS_MS_MIN);
+    let period = Duration::from_millis(WATERMARKS_MS_MIN);
     let mut file = WatermarkFile::default();
-    let mut pace = Pace::default();
+    let mut backoff = WriteBackoff::default();
     let mut was_lost = false;
-    while crate::tasks::next_round(look, &mut shutdown).await {
+    while crate::tasks::next_round(period, &mut shutdown).await {
         let is_lost = quorum.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
         if !checkpoint && file.is_current(&quorum.reconciler) {
-            pace = Pace::default();
+            backoff = WriteBackoff::default();
             continue;
         }
-        if !pace.is_due(quorum.reconciler.table.len() as u64) && !checkpoint {
+        if !backoff.is_due(quorum.reconciler.table.len() as u64) && !checkpoint {
             continue;
         }
         let reconciler = Arc::clone(&quorum.reconciler);
@@ -272,12 +272,12 @@ pub(crate) async fn record_watermarks(quorum: Arc<QuorumMonitor>, mut shutdown: 
 /// Doubles the pause between two writes of the high watermarks for as long as partitions are
 /// active. It counts rounds of [`WATERMARKS_MS_MIN`].
 #[derive(Debug, Default)]
-struct Pace {
+struct WriteBackoff {
     pause: u64,
     waited: u64,
 }
 
-impl Pace {
+impl WriteBackoff {
     fn is_due(&mut self, partitions: u64) -> bool {
         self.waited += 1;
         if self.waited < self.pause {
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn a_first_write_is_recorded_at_once_and_steady_ones_once_a_second() {
         let due = |partitions| {
-            let mut pace = Pace::default();
+            let mut pace = WriteBackoff::default();
             Vec::from_iter((1..=50).filter(|_| pace.is_due(partitions)))
         };
         assert_eq!(due(6), [1, 3, 7, 15, 25, 35, 45]);

@@ -1,7 +1,8 @@
 //! Audits the partitions that this node leads, pass after pass, at the configured rate.
 
 use super::compare::Pace;
-use super::{Auditor, PartitionId};
+use super::Auditor;
+use purlin_base::types::PartitionId;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, rng};
 use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
@@ -24,7 +25,7 @@ impl Auditor {
             loop {
                 pulse::sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
                 self.sessions.expire();
-                self.marks();
+                self.issues();
                 let interval = Duration::from_millis(self.setting(AUDIT_INTERVAL_MS));
                 if last_pass.elapsed() >= interval && self.pass().await.is_some() {
                     self.counts.passes.add_one();
@@ -60,10 +61,10 @@ impl Auditor {
         let image = self.host.metadata.image();
         let mut led = Vec::new();
         for topic in image.topics() {
-            let ours = topic.partitions().filter(|(_, one)| {
-                one.leader == Some(self.reconciler.node) && one.replicas.len() > 1
+            let led_here = topic.partitions().filter(|(_, partition)| {
+                partition.leader == Some(self.reconciler.node) && partition.replicas.len() > 1
             });
-            led.extend(ours.map(|(index, _)| (topic.id, index)));
+            led.extend(led_here.map(|(index, _)| PartitionId::new(topic.id, index)));
         }
         led
     }

@@ -53,11 +53,11 @@ impl Scope {
     fn of(leader: &Position, all: &[Position]) -> Self {
         let highest =
             |of: fn(&Position) -> Offset| all.iter().map(of).fold(of(leader), Offset::max);
-        let start = highest(|one| one.log_start);
-        let end = highest(|one| one.last_stable).max(start);
-        let is_compacted = all.iter().any(|one| one.is_compacted);
-        let keys_end = if is_compacted { end } else { highest(|one| one.compacted) };
-        let committed = highest(|one| one.high_watermark).max(leader.log_end);
+        let start = highest(|position| position.log_start);
+        let end = highest(|position| position.last_stable).max(start);
+        let is_compacted = all.iter().any(|position| position.is_compacted);
+        let keys_end = if is_compacted { end } else { highest(|position| position.compacted) };
+        let committed = highest(|position| position.high_watermark).max(leader.log_end);
         Self { start, keys_end: keys_end.clamp(start, end), end, committed }
     }
 }
@@ -66,7 +66,7 @@ impl Scope {
 enum RangeFailure {
     /// Retention has moved a replica's log start past the range's start, to this offset.
     Overtaken(Offset),
-    /// The audit ends. [`Audit::obstacles`] has the reason.
+    /// The audit ends. [`Audit::omissions`] has the reason.
     Abandoned,
 }
 
@@ -77,42 +77,42 @@ struct Audit<'a> {
     /// The replicas that still take part, this node first.
     nodes: Vec<NodeId>,
     /// Why replicas or offsets were left out.
-    obstacles: Vec<String>,
+    omissions: Vec<String>,
     tally: Tally,
     scope: Option<Scope>,
     /// Batches differed where a replica had copied them from a compacted log.
-    has_met_compaction: bool,
+    found_compacted_batches: bool,
     scans: u32,
     bytes: u64,
 }
 
-/// Audits a partition that this node leads, in the state `decided`.
+/// Audits a partition that this node leads, whose metadata is `partition_state`.
 pub(super) async fn run(
     auditor: &Arc<Auditor>,
     id: AuditId,
-    decided: &Partition,
+    partition_state: &Partition,
     pacer: Pacer<'_>,
 ) -> Outcome {
     let own = auditor.reconciler.node;
-    let is_voter = |node: &&NodeId| decided.isr.contains(node) || !decided.adding.contains(node);
-    let voters: Vec<NodeId> = decided.replicas.iter().filter(is_voter).copied().collect();
+    let is_voter = |node: &&NodeId| partition_state.isr.contains(node) || !partition_state.adding.contains(node);
+    let voters: Vec<NodeId> = partition_state.replicas.iter().filter(is_voter).copied().collect();
     if voters.len() < 2 {
         return Outcome { compared: voters, ..Outcome::bare(Status::Unreplicated, None) };
     }
-    let absent = voters.iter().filter(|node| !decided.isr.contains(node));
+    let absent = voters.iter().filter(|node| !partition_state.isr.contains(node));
     let mut audit = Audit {
         auditor,
         id,
         pacer,
         nodes: vec![own],
-        obstacles: absent.map(|node| format!("node {node} is not in sync")).collect(),
+        omissions: absent.map(|node| format!("node {node} is not in sync")).collect(),
         tally: Tally::new(voters.len()),
         scope: None,
-        has_met_compaction: false,
+        found_compacted_batches: false,
         scans: 0,
         bytes: 0,
     };
-    let followers = decided.isr.iter().copied().filter(|node| *node != own);
+    let followers = partition_state.isr.iter().copied().filter(|node| *node != own);
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let result = audit.tally.result(&audit.nodes);
     let image = auditor.host.metadata.image();
@@ -120,13 +120,13 @@ pub(super) async fn run(
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
     if is_unconfirmed && matches!(result, TallyResult::Minority(..)) {
-        audit.obstacles.push("a leader was elected at a risk, so the majority may be its copies; `purlin partition acknowledge-loss` accepts them".to_owned());
+        audit.omissions.push("a leader was elected at a risk, so the majority may be its copies; `purlin partition acknowledge-loss` accepts them".to_owned());
     }
     let result = if is_unconfirmed { result.unconfirmed() } else { result };
     // An unfinished audit has no result, because the remaining ranges could change the majority.
     let result = is_finished.then_some(result);
     let close = |node: &NodeId| audit.close(*node, result.as_ref());
-    join_all(decided.isr.iter().map(close)).await;
+    join_all(partition_state.isr.iter().map(close)).await;
     audit.outcome(result)
 }
 
@@ -148,7 +148,7 @@ impl Audit<'_> {
         self.scope = Some(scope);
         self.compare_keys(scope.start..scope.keys_end).await?;
         self.compare_batches(scope.keys_end..scope.end).await?;
-        if self.has_met_compaction {
+        if self.found_compacted_batches {
             // No replica knows how far the copied log was compacted, so all of it is compared by
             // key.
             self.compare_keys(scope.start..scope.end).await?;
@@ -166,7 +166,7 @@ impl Audit<'_> {
                 other => return other.map(drop),
             }
         }
-        self.obstacles.push("retention deletes faster than the keys can be compared".to_owned());
+        self.omissions.push("retention deletes faster than the keys can be compared".to_owned());
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl Audit<'_> {
                 Ok(next) | Err(RangeFailure::Overtaken(next)) => {
                     range.start = next.max(range.start.next())
                 }
-                Err(halt) => return Err(halt),
+                Err(failure) => return Err(failure),
             }
         }
         Ok(())
@@ -190,7 +190,7 @@ impl Audit<'_> {
         };
         if !is_unanimous(&views) {
             if !by_key && self.shows_compaction(range.start..furthest(&views)).await? {
-                self.has_met_compaction = true;
+                self.found_compacted_batches = true;
                 return Ok(furthest(&views));
             }
             // The range is read again, so that a single misread does not count as a difference.
@@ -233,7 +233,7 @@ impl Audit<'_> {
             let mut must_hurry = false;
             for (node, response) in self.call_all(step).await? {
                 let Response::Stepped { view, bytes, pause_ms } = response else {
-                    self.obstacles.push(format!("node {node} sent an unexpected response"));
+                    self.omissions.push(format!("node {node} sent an unexpected response"));
                     return Err(RangeFailure::Abandoned);
                 };
                 if node == self.auditor.reconciler.node {
@@ -265,7 +265,7 @@ impl Audit<'_> {
                 Pace::Limited(rate) => call(Some(rate)),
                 Pace::Unlimited => call(None),
                 Pace::Stop => {
-                    self.obstacles.push("the audit was stopped".to_owned());
+                    self.omissions.push("the audit was stopped".to_owned());
                     return Err(RangeFailure::Abandoned);
                 }
             };
@@ -286,8 +286,8 @@ impl Audit<'_> {
                     Ok(response) => responses.push((node, response)),
                     Err(Obstacle::Overtaken(start)) => return Err(RangeFailure::Overtaken(start)),
                     Err(Obstacle::Busy(_)) if Instant::now() < deadline => {}
-                    Err(Obstacle::Busy(why) | Obstacle::Unavailable(why)) => {
-                        self.obstacles.push(format!("node {node} {why}"));
+                    Err(Obstacle::Busy(reason) | Obstacle::Unavailable(reason)) => {
+                        self.omissions.push(format!("node {node} {reason}"));
                         self.nodes.retain(|other| *other != node);
                         if node == self.auditor.reconciler.node || self.nodes.len() < 2 {
                             return Err(RangeFailure::Abandoned);
@@ -328,22 +328,22 @@ impl Audit<'_> {
     fn outcome(mut self, result: Option<TallyResult>) -> Outcome {
         let within =
             |range: Range<Offset>| format!("offsets {} to {}", range.start, range.end.0 - 1);
-        let (status, diverged, found) = match result {
-            Some(TallyResult::Equal) if self.obstacles.is_empty() => {
+        let (status, diverged, difference) = match result {
+            Some(TallyResult::Equal) if self.omissions.is_empty() => {
                 (Status::Consistent, BTreeSet::new(), None)
             }
             Some(TallyResult::Equal) | None => (Status::Incomplete, BTreeSet::new(), None),
             Some(TallyResult::Minority(nodes, range)) => {
-                let found =
+                let difference =
                     format!("a minority differs within {}, and is copied again", within(range));
-                (Status::Diverged, nodes, Some(found))
+                (Status::Diverged, nodes, Some(difference))
             }
             Some(TallyResult::NoMajority(range)) => {
-                let found = format!("replicas differ within {}, without a majority", within(range));
-                (Status::Disputed, BTreeSet::new(), Some(found))
+                let difference = format!("replicas differ within {}, without a majority", within(range));
+                (Status::Disputed, BTreeSet::new(), Some(difference))
             }
         };
-        let details: Vec<String> = found.into_iter().chain(self.obstacles).collect();
+        let details: Vec<String> = difference.into_iter().chain(self.omissions).collect();
         self.nodes.sort_dyn();
         Outcome {
             status,

@@ -1,4 +1,5 @@
-//! Digests of what a reader would see. Pure: the batches come from a function.
+//! Digests of what a reader would see. The batches come from a function, so this module does no
+//! I/O.
 //!
 //! Nodes of different releases compare these digests, so their definition never changes.
 
@@ -35,7 +36,7 @@ fn truncated(hash: &aws_lc_rs::digest::Digest) -> u128 {
 /// The batches of a chunk, each with whether it belongs to an aborted transaction.
 fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
     let by_marker: BTreeMap<(ProducerId, Offset), Offset> = (chunk.aborted.iter())
-        .map(|one| ((one.producer_id, one.last_offset), one.first_offset))
+        .map(|aborted| ((aborted.producer_id, aborted.last_offset), aborted.first_offset))
         .collect_tree();
     BatchIter::new(&chunk.batches).map_while(Result::ok).map(move |(header, bytes)| {
         let id = header.producer_id;
@@ -88,11 +89,11 @@ pub(super) fn shows_compaction(
         bytes += chunk.batches.len() as u64;
         has_gap = chunk.batches.is_empty();
         for (header, batch, _) in batches(&chunk) {
-            let is_thinned = header.record_count <= header.last_offset_delta && !is_filler(&header);
-            has_gap = header.base_offset > next || is_thinned;
+            let has_removed_records = header.record_count <= header.last_offset_delta && !is_filler(&header);
+            has_gap = header.base_offset > next || has_removed_records;
             has_keyless =
-                unpack_records(batch, COMPACT_BATCH_BYTES_MAX).is_ok_and(|(all, count)| {
-                    RawRecords::new(&all, count).flatten().any(|record| record.key.is_none())
+                unpack_records(batch, COMPACT_BATCH_BYTES_MAX).is_ok_and(|(records, count)| {
+                    RawRecords::new(&records, count).flatten().any(|record| record.key.is_none())
                 });
             next = header.next_offset();
             if has_gap || has_keyless {

@@ -28,7 +28,7 @@ use messages::{Addressed, AuditId, Call, CallResult};
 use purlin_admin_api::audit::{Outcome, Status};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{NodeId, PartitionId, TopicPartition};
 use purlin_broker::handles::Handles;
 use purlin_replication::partition::inspect::Obstacle;
 use purlin_rpc::{Declined, Payload, Request};
@@ -41,7 +41,7 @@ use tracing::Instrument as _;
 /// Milliseconds for which health names a replica that was outvoted.
 const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
 
-type PartitionId = (TopicId, PartitionIndex);
+
 
 /// This node's part in audits, as a leader and as a replica.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct Auditor {
     pub(crate) counts: Counts,
     requests: requests::Requests,
     /// What audits found wrong, with at most one entry for each partition of this node.
-    marks: Mutex<BTreeMap<PartitionId, Mark>>,
+    issues: Mutex<BTreeMap<PartitionId, ReplicaIssue>>,
     last_number: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct Counts {
 
 /// What an audit found wrong with a replica on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum ReplicaIssue {
     /// The replicas differ, without a majority.
     Disputed,
     /// The replica was told to copy its log again, at this monotonic time.
@@ -86,7 +86,7 @@ impl Auditor {
             host,
             counts: Counts::default(),
             requests: requests::Requests::default(),
-            marks: Mutex::default(),
+            issues: Mutex::default(),
             last_number: AtomicU64::new(0),
         }
     }
@@ -97,52 +97,52 @@ impl Auditor {
         Ok(reply.with(&self.call_here(id, call).await))
     }
 
-    /// The marks that still apply. Takes no partition's lock.
-    pub(crate) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
+    /// The issues that still apply. Takes no partition's lock.
+    pub(crate) fn issues(&self) -> Vec<(TopicPartition, ReplicaIssue)> {
         let image = self.host.metadata.image();
         let now_ms = self.reconciler.clock.monotonic_ms();
         let mut current = Vec::new();
-        self.lock_marks().retain(|(topic, index), mark| {
-            let Some(topic) = image.topic_by_id(*topic) else { return false };
-            let replicas = topic.partition(*index).map_or(&[][..], |decided| &decided.replicas);
+        self.lock_issues().retain(|id, issue| {
+            let Some(topic) = image.topic_by_id(id.topic_id) else { return false };
+            let replicas = topic.partition(id.partition).map_or(&[][..], |partition_state| &partition_state.replicas);
             let applies = replicas.contains(&self.reconciler.node)
-                && match mark {
-                    Mark::Disputed => replicas.len() > 1,
-                    Mark::Outvoted { at_ms } => now_ms - *at_ms < OUTVOTED_NOTICE_MS,
+                && match issue {
+                    ReplicaIssue::Disputed => replicas.len() > 1,
+                    ReplicaIssue::Outvoted { at_ms } => now_ms - *at_ms < OUTVOTED_NOTICE_MS,
                 };
             current
-                .extend(applies.then(|| (TopicPartition::new(topic.name.clone(), *index), *mark)));
+                .extend(applies.then(|| (TopicPartition::new(topic.name.clone(), id.partition), *issue)));
             applies
         });
         current
     }
 
-    fn lock_marks(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Mark>> {
-        self.marks.lock()
+    fn lock_issues(&self) -> MutexGuard<'_, BTreeMap<PartitionId, ReplicaIssue>> {
+        self.issues.lock()
     }
 
     /// Audits a partition. `None` if this node does not lead it, or lost the leadership before
     /// there was a result.
     async fn audit(
         self: &Arc<Self>,
-        (topic, partition): PartitionId,
+        PartitionId { topic_id: topic, partition }: PartitionId,
         is_requested: bool,
         pacer: Pacer<'_>,
     ) -> Option<Outcome> {
-        let led = || {
+        let current_leadership = || {
             let image = self.host.metadata.image();
             let topic = image.topic_by_id(topic)?;
-            let decided = topic.partition(partition)?.clone();
+            let partition_state = topic.partition(partition)?.clone();
             let name = TopicPartition::new(topic.name.clone(), partition);
-            (decided.leader == Some(self.reconciler.node)).then_some((name, decided))
+            (partition_state.leader == Some(self.reconciler.node)).then_some((name, partition_state))
         };
-        let (name, decided) = led()?;
+        let (name, partition_state) = current_leadership()?;
         let number = self.last_number.fetch_add(1, Ordering::Relaxed);
-        let leader_epoch = decided.leader_epoch;
+        let leader_epoch = partition_state.leader_epoch;
         let id = AuditId { topic, partition, leader_epoch, is_requested, number };
         let span =
             tracing::debug_span!(target: purlin_base::log_target!(), "audit", partition = %name);
-        let outcome = compare::run(self, id, &decided, pacer).instrument(span).await;
+        let outcome = compare::run(self, id, &partition_state, pacer).instrument(span).await;
         let detail = outcome.detail.as_deref();
         let diverged = &outcome.diverged;
         match outcome.status {
@@ -151,7 +151,7 @@ impl Auditor {
             Status::Incomplete => {
                 self.counts.incomplete.add_one();
                 purlin_base::debug!(partition = %name, detail, "the audit is incomplete");
-                led().filter(|(_, now)| now.leader_epoch == leader_epoch)?;
+                current_leadership().filter(|(_, now)| now.leader_epoch == leader_epoch)?;
             }
             Status::Diverged | Status::Disputed => {
                 self.counts.partitions.add_one();
@@ -163,14 +163,14 @@ impl Auditor {
 
     async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> CallResult {
         let deadline = Duration::from_millis(CALL_MS);
-        let silent = |why: String| Obstacle::Unavailable(format!("does not respond ({why})"));
+        let no_response = |cause: String| Obstacle::Unavailable(format!("does not respond ({cause})"));
         if node == self.reconciler.node {
             let result = tokio::time::timeout(deadline, self.call_here(id, call)).await;
-            return result.map_err(|error| silent(error.to_string()))?;
+            return result.map_err(|error| no_response(error.to_string()))?;
         }
         let response =
             self.host.peers.call(node, Request::new(|reply| Addressed(id, call, reply))).await;
-        response.map_err(|error| silent(error.to_string()))?
+        response.map_err(|error| no_response(error.to_string()))?
     }
 
     async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> CallResult {

@@ -1,7 +1,7 @@
 //! A replica's side of an audit. Takes the partition's lock, and waits for the disk.
 
 use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
-use super::{Auditor, Mark, digest};
+use super::{Auditor, ReplicaIssue, digest};
 use purlin_base::types::Offset;
 use purlin_replication::partition::Partition;
 use purlin_replication::partition::inspect::Obstacle;
@@ -90,18 +90,18 @@ impl Auditor {
         match conclusion {
             Conclusion::Unknown => {}
             Conclusion::InMajority => {
-                let mut marks = self.lock_marks();
-                if marks.get(&partition_id) == Some(&Mark::Disputed) {
-                    marks.remove(&partition_id);
+                let mut issues = self.lock_issues();
+                if issues.get(&partition_id) == Some(&ReplicaIssue::Disputed) {
+                    issues.remove(&partition_id);
                 }
             }
-            Conclusion::Disputed => drop(self.lock_marks().insert(partition_id, Mark::Disputed)),
+            Conclusion::Disputed => drop(self.lock_issues().insert(partition_id, ReplicaIssue::Disputed)),
             Conclusion::Outvoted => {
                 // The leader epoch is checked, because under another leader the majority may be
                 // gone.
                 partition.audit(id.leader_epoch).position()?;
                 let at_ms = self.reconciler.clock.monotonic_ms();
-                self.lock_marks().insert(partition_id, Mark::Outvoted { at_ms });
+                self.lock_issues().insert(partition_id, ReplicaIssue::Outvoted { at_ms });
                 self.counts.diverged.add_one();
                 partition.history().copy_afresh("its records differ from those of most replicas");
             }

@@ -2,12 +2,12 @@
 
 use super::super::losses;
 use super::compare::{Pace, Pacer};
-use super::{Auditor, PartitionId};
+use super::Auditor;
 use crate::limits::audit::{POLL_MS, REQUESTS_MAX};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_base::types::PartitionIndex;
+use purlin_base::types::{PartitionId, PartitionIndex};
 use purlin_metadata::Image;
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
@@ -22,9 +22,9 @@ const ABANDONED_MS: i64 = 10_000;
 
 /// The running audits, by partition and the command's token.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Mutex<BTreeMap<Key, Job>>);
+pub(super) struct Requests(Mutex<BTreeMap<JobKey, Job>>);
 
-type Key = (PartitionId, u64);
+type JobKey = (PartitionId, u64);
 
 #[derive(Debug)]
 struct Job {
@@ -51,7 +51,7 @@ impl Auditor {
             Request::Verify { topic, partition, token, bytes_per_second, tier } => {
                 let Some(topic) = image.topic_by_name(&topic) else { return Reply::NotLeader };
                 let pace = bytes_per_second.map_or(Pace::Unlimited, Pace::Limited);
-                self.poll(((topic.id, PartitionIndex(partition)), token), pace, (tiering, tier))
+                self.poll((PartitionId::new(topic.id, PartitionIndex(partition)), token), pace, (tiering, tier))
                     .await
             }
         }
@@ -59,7 +59,7 @@ impl Auditor {
 
     async fn poll(
         self: &Arc<Self>,
-        key: Key,
+        key: JobKey,
         pace: Pace,
         tier: (Arc<Tiering>, TierCheck),
     ) -> Reply {
@@ -83,7 +83,7 @@ impl Auditor {
     /// run.
     fn find_or_start(
         self: &Arc<Self>,
-        key: Key,
+        key: JobKey,
         pace: Pace,
         tier: (Arc<Tiering>, TierCheck),
     ) -> Option<watch::Receiver<Reply>> {
@@ -99,7 +99,7 @@ impl Auditor {
         let (sender, reply) = watch::channel(Reply::Running { bytes: 0 });
         jobs.insert(key, Job { reply: reply.clone(), polled_at_ms });
         let this = Arc::clone(self);
-        let _inside = self.host.peers.control().enter();
+        let _runtime_guard = self.host.peers.control().enter();
         spawn::spawn("requested audit", async move {
             let auditor = Arc::clone(&this);
             let progress = sender.clone();
@@ -112,7 +112,7 @@ impl Auditor {
             };
             // This runs on another runtime, because checksumming downloads here would delay Raft.
             let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
-            let _inside = runtime.enter();
+            let _runtime_guard = runtime.enter();
             spawn::spawn("requested audit", async move {
                 sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));
             });
@@ -121,7 +121,7 @@ impl Auditor {
     }
 
     /// The jobs, without those that nobody polls any more.
-    fn jobs(&self) -> MutexGuard<'_, BTreeMap<Key, Job>> {
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobKey, Job>> {
         let now_ms = self.reconciler.clock.monotonic_ms();
         let mut jobs = self.requests.0.lock();
         jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDONED_MS);
@@ -146,19 +146,19 @@ async fn with_tier(
         .detail
         .into_iter()
         .chain(cause.flatten())
-        .reduce(|one, other| format!("{one}; {other}"));
+        .reduce(|first, second| format!("{first}; {second}"));
     Outcome { tier, detail, bytes: total.into_inner(), ..outcome }
 }
 
 fn targets(image: &Image, only: Option<&str>) -> Vec<Target> {
-    let mut all = Vec::new();
+    let mut targets = Vec::new();
     for topic in image.topics().filter(|topic| only.is_none_or(|only| topic.name.as_str() == only))
     {
-        all.extend(topic.partitions().map(|(index, decided)| Target {
+        targets.extend(topic.partitions().map(|(index, partition_state)| Target {
             topic: topic.name.to_string(),
             partition: index.0,
-            leader: decided.leader,
+            leader: partition_state.leader,
         }));
     }
-    all
+    targets
 }

@@ -4,14 +4,14 @@
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
 //! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
 
-use super::PartitionId;
+
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::limits::audit::{KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::rate::Limiter;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_base::types::Offset;
+use purlin_base::types::{PartitionId, Offset};
 use purlin_replication::partition::inspect::Obstacle;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,7 @@ struct State {
     open: BTreeMap<PartitionId, Session>,
     compacting: Option<PartitionId>,
     /// When the cleaner was last turned away from a partition.
-    claims: BTreeMap<PartitionId, i64>,
+    cleaner_claims: BTreeMap<PartitionId, i64>,
     /// Counts the seconds that rate-limited reads take, because each audit has its own rate.
     reading: Option<Limiter<i64>>,
 }
@@ -61,7 +61,7 @@ impl Drop for Compacting<'_> {
 
 impl AuditId {
     pub(super) fn partition_id(&self) -> PartitionId {
-        (self.topic, self.partition)
+        PartitionId::new(self.topic, self.partition)
     }
 }
 
@@ -84,7 +84,7 @@ impl Sessions {
         let mut state = self.state.lock();
         let now_ms = self.clock.monotonic_ms();
         state.open.retain(|_, session| session.expires_at_ms > now_ms);
-        state.claims.retain(|_, at_ms| now_ms - *at_ms < CLEANER_CLAIM_MS);
+        state.cleaner_claims.retain(|_, at_ms| now_ms - *at_ms < CLEANER_CLAIM_MS);
         state
     }
 
@@ -113,11 +113,11 @@ impl Sessions {
         if let Some(session) = state.open.get_mut(&partition_id) {
             let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
             if waited_ms < wait_ms || (session.id.is_requested && wait_ms > 0) {
-                state.claims.insert(partition_id, now_ms);
+                state.cleaner_claims.insert(partition_id, now_ms);
                 return None;
             }
         }
-        state.claims.remove(&partition_id);
+        state.cleaner_claims.remove(&partition_id);
         state.open.remove(&partition_id);
         state.compacting = Some(partition_id);
         Some(Compacting(self))
@@ -132,7 +132,7 @@ impl Sessions {
         match state.open.get(&id.partition_id()).map(|session| session.id) {
             Some(other) if other == id => {}
             Some(other) if rank(other) >= rank(id) => return busy("is in another audit"),
-            None if state.claims.contains_key(&id.partition_id()) => {
+            None if state.cleaner_claims.contains_key(&id.partition_id()) => {
                 return busy("is about to be compacted");
             }
             None if state.open.len() >= SESSIONS_MAX => return busy("is in too many audits"),

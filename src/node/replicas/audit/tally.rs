@@ -1,4 +1,4 @@
-//! Decides which replicas are in the minority. Pure.
+//! Decides which replicas are in the minority. This module does no I/O.
 
 use purlin_base::types::{NodeId, Offset};
 use std::collections::BTreeSet;
@@ -72,8 +72,8 @@ impl Tally {
     /// copy of something.
     pub(super) fn result(&self, compared: &[NodeId]) -> TallyResult {
         let Some(range) = self.differing.clone() else { return TallyResult::Equal };
-        let unblemished = compared.iter().filter(|node| !self.outvoted.contains(node)).count();
-        if self.is_split || !self.is_majority(unblemished) {
+        let never_outvoted = compared.iter().filter(|node| !self.outvoted.contains(node)).count();
+        if self.is_split || !self.is_majority(never_outvoted) {
             return TallyResult::NoMajority(range);
         }
         TallyResult::Minority(self.outvoted.clone(), range)

@@ -4,7 +4,7 @@ use super::throttles::Throttles;
 use super::{Fetchers, Reconciler};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::TimestampKind;
-use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
+use purlin_base::types::{PartitionId, BrokerEpoch, NodeId, PartitionIndex};
 use purlin_metadata::state::configs::{ConfigResource, TopicConfig};
 use purlin_metadata::state::{LeaderRecoveryState, Topic, TopicChange};
 use purlin_metadata::{Delta, Image};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
         // Another broker's defaults apply here too, if they retain more data.
-        let everywhere = delta.configs.iter().any(|of| !matches!(of, ConfigResource::Topic(_)));
+        let everywhere = delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
             everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
@@ -38,7 +38,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         for topic in image.topics().filter(changed) {
             let values = image.topic_config(topic, self.node, &self.statics());
-            for index in self.ours(topic) {
+            for index in self.local_partitions(topic) {
                 if let Some(partition) = self.table.by_id(topic.id, index) {
                     let settings = self.settings(image, topic, index, &values);
                     partition.configure(self.log_config(image, &values), settings);
@@ -56,7 +56,7 @@ impl<F: Fetchers> Reconciler<F> {
         for (topic_id, change) in &delta.topics {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
             let mut configs = None;
-            for index in self.concerned(topic, change) {
+            for index in self.affected_partitions(topic, change) {
                 let Some(partition) = self.table.by_id(topic.id, index) else { continue };
                 let (config, values) = configs.get_or_insert_with(|| {
                     let values = image.topic_config(topic, self.node, &self.statics());
@@ -77,8 +77,8 @@ impl<F: Fetchers> Reconciler<F> {
                 Some(TopicChange::Changed(changed)) => changed,
                 Some(_) => continue,
             };
-            for (index, decided) in topic.partitions() {
-                if decided.replicas.iter().any(|id| delta.brokers.contains(id))
+            for (index, partition_state) in topic.partitions() {
+                if partition_state.replicas.iter().any(|id| delta.brokers.contains(id))
                     && !changed.contains(&index)
                     && let Some(partition) = self.table.by_id(topic.id, index)
                 {
@@ -91,20 +91,20 @@ impl<F: Fetchers> Reconciler<F> {
     /// Tells a partition who leads it, and the fetchers whom to copy it from.
     pub(super) fn assign(&self, image: &Image, topic: &Topic, partition: &Arc<Partition>) {
         let index = partition.topic_partition().partition;
-        let Some(decided) = topic.partition(index) else { return };
-        if decided.leader == Some(self.node) && decided.leader_epoch > partition.leader_epoch() {
+        let Some(partition_state) = topic.partition(index) else { return };
+        if partition_state.leader == Some(self.node) && partition_state.leader_epoch > partition.leader_epoch() {
             self.controller_requests.counts.leaderships.add_one();
-            if decided.recovery == LeaderRecoveryState::Recovering {
+            if partition_state.recovery == LeaderRecoveryState::Recovering {
                 purlin_base::metrics::elected_uncleanly();
             }
         }
         let registration =
-            |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
+            |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|broker| broker.epoch);
         partition.history().set_bounds(topic.bounds(index));
         if let Some(link) = image.state().mirrors().link(topic.id) {
             partition.history().follow_mirror(link.writers(), link.fork(index));
         }
-        let is_replicated = decided.replicas.len() > 1;
+        let is_replicated = partition_state.replicas.len() > 1;
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.commits().set_log_trust(is_replicated, is_replicated && was_absent);
@@ -112,29 +112,29 @@ impl<F: Fetchers> Reconciler<F> {
         partition.assign(
             self.node,
             Assignment {
-                leader: decided.leader.unwrap_or(NodeId::NONE),
-                leader_epoch: decided.leader_epoch,
-                partition_epoch: decided.partition_epoch,
-                replicas: decided.replicas.iter().map(|id| (*id, registration(id))).collect(),
-                isr: decided.isr.iter().copied().collect_tree(),
-                elr: decided.elr.iter().copied().collect_tree(),
+                leader: partition_state.leader.unwrap_or(NodeId::NONE),
+                leader_epoch: partition_state.leader_epoch,
+                partition_epoch: partition_state.partition_epoch,
+                replicas: partition_state.replicas.iter().map(|id| (*id, registration(id))).collect(),
+                isr: partition_state.isr.iter().copied().collect_tree(),
+                elr: partition_state.elr.iter().copied().collect_tree(),
             },
         );
         // This process registered after every epoch that an earlier one could have seen or written,
         // so later epochs in the log are not trusted.
-        partition.integrity().distrust_epochs_after(decided.leader_epoch);
-        let electing = decided.leader.is_none() && decided.replicas.len() > 1;
-        let in_sync = decided.isr.contains(&self.node);
-        self.controller_requests.evidence.assigned((topic.id, index), in_sync, electing);
-        if decided.offline.contains(&self.node) {
+        partition.integrity().distrust_epochs_after(partition_state.leader_epoch);
+        let electing = partition_state.leader.is_none() && partition_state.replicas.len() > 1;
+        let in_sync = partition_state.isr.contains(&self.node);
+        self.controller_requests.evidence.assigned(PartitionId::new(topic.id, index), in_sync, electing);
+        if partition_state.offline.contains(&self.node) {
             // The loss is reported again, because a retried failure report can overtake the report
             // that the replica works again.
-            self.controller_requests.lost((topic.id, index));
+            self.controller_requests.lost(PartitionId::new(topic.id, index));
         }
-        let leader = decided.leader.filter(|leader| *leader != self.node);
+        let leader = partition_state.leader.filter(|leader| *leader != self.node);
         match leader.and_then(|leader| image.broker(leader)) {
             Some(leader) => {
-                self.fetchers.assign(partition, leader.id, &leader.rpc, decided.leader_epoch);
+                self.fetchers.assign(partition, leader.id, &leader.rpc, partition_state.leader_epoch);
             }
             None => self.fetchers.remove(topic.id, index),
         }
@@ -149,7 +149,7 @@ impl<F: Fetchers> Reconciler<F> {
         image: &dyn Fn() -> Arc<Image>,
     ) {
         self.departures.lock().note_stop(node, epoch);
-        let _turn = self.take_turn();
+        let _changes_guard = self.lock_changes();
         let image = image();
         for partition in self.table.all() {
             let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
@@ -172,9 +172,9 @@ impl<F: Fetchers> Reconciler<F> {
         index: PartitionIndex,
         values: &TopicConfig,
     ) -> Settings {
-        let decided = topic.partition(index);
+        let partition_state = topic.partition(index);
         Settings {
-            min_insync_replicas: decided
+            min_insync_replicas: partition_state
                 .map_or(1, |partition| image.insync_replicas_min(topic, partition)),
             write_caching: values.write_caching,
             lag_ms_max: REPLICA_LAG_TIME_MAX_MS.get(&self.config),
@@ -184,7 +184,7 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
         let statics = self.statics();
         let producer_expiration_ms =
-            image.in_force(None, self.node, &statics, |all| PRODUCER_ID_EXPIRATION_MS.get(all));
+            image.in_force(None, self.node, &statics, |layers| PRODUCER_ID_EXPIRATION_MS.get(layers));
         // The settings' definitions keep these values above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {

@@ -16,15 +16,15 @@ const VERSION: u8 = 1;
 
 /// The file's content.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Checked {
+pub(super) struct ReplicaCheckpoint {
     /// The registration of the process that wrote it.
     pub(super) broker_epoch: BrokerEpoch,
-    pub(super) rows: BTreeMap<TopicPartition, Known>,
+    pub(super) rows: BTreeMap<TopicPartition, CheckpointRow>,
 }
 
 /// What the checkpoints say of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Known {
+pub(super) struct CheckpointRow {
     /// `None` for offsets from the text files, which only name the partition.
     pub(super) topic_id: Option<TopicId>,
     pub(super) flushed: Option<Offset>,
@@ -35,7 +35,7 @@ pub(super) struct Known {
     pub(super) incomplete: bool,
 }
 
-impl Checked {
+impl ReplicaCheckpoint {
     /// Returns `None` if the file is missing, unreadable or corrupt.
     pub(super) fn read(disk: &dyn Disk, logs_dir: &Path) -> Option<Self> {
         let path = logs_dir.join(FILE);
@@ -75,17 +75,17 @@ mod tests {
 
     #[test]
     fn the_format_is_stable_and_every_flip_or_truncation_is_detected() {
-        let row = Known { flushed: Some(Offset(5)), incomplete: true, ..Known::default() };
+        let row = CheckpointRow { flushed: Some(Offset(5)), incomplete: true, ..CheckpointRow::default() };
         let rows = BTreeMap::from([(TopicPartition::parse("t-1").expect("valid"), row)]);
-        let checked = Checked { broker_epoch: BrokerEpoch(7), rows };
+        let checked = ReplicaCheckpoint { broker_epoch: BrokerEpoch(7), rows };
         let bytes = encode(&checked);
         assert_eq!(bytes[..bytes.len() - 4], [1, 14, 1, 1, b't', 2, 0, 1, 10, 0, 0, 0, 1]);
-        assert_eq!(decode::<Checked>(&bytes), Some(checked));
+        assert_eq!(decode::<ReplicaCheckpoint>(&bytes), Some(checked));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode::<Checked>(&flipped), None, "bit {bit}");
-            assert_eq!(decode::<Checked>(&bytes[..bit / 8]), None);
+            assert_eq!(decode::<ReplicaCheckpoint>(&flipped), None, "bit {bit}");
+            assert_eq!(decode::<ReplicaCheckpoint>(&bytes[..bit / 8]), None);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Writes the node's offset checkpoints.
 
-use super::checked::{Checked, Known};
+use super::checked::{ReplicaCheckpoint, CheckpointRow};
 use super::{Fetchers, Reconciler};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
+use purlin_base::types::{PartitionId, BrokerEpoch, ClusterId, Offset, TopicPartition};
 use purlin_metadata::Image;
 use purlin_replication::partition::{Checkpoint, Partition};
 use purlin_storage::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
@@ -18,14 +18,15 @@ pub(crate) struct Checkpoints {
     /// Held while gathering and writing, so that older offsets never replace newer ones.
     writing: Mutex<()>,
     /// This process's registration; set once the checksummed file may be written.
-    checked_as: OnceLock<(ClusterId, BrokerEpoch)>,
+    registration: OnceLock<(ClusterId, BrokerEpoch)>,
     /// Set until all stored partitions are open, because a write would drop the rows of the others.
     suspended: AtomicBool,
 }
 
 impl Checkpoints {
+    /// The cluster id and broker epoch of this process, once it is registered.
     pub(super) fn run(&self) -> Option<(ClusterId, BrokerEpoch)> {
-        self.checked_as.get().copied()
+        self.registration.get().copied()
     }
 
     pub(super) fn suspend(&self, suspended: bool) {
@@ -39,22 +40,22 @@ impl Checkpoints {
 
 impl<F: Fetchers> Reconciler<F> {
     /// Enables the checksummed file, which names this process's registration.
-    pub(super) fn enable_checked_file(&self, image: &Image) {
+    pub(super) fn enable_replica_checkpoint(&self, image: &Image) {
         if let Some(broker) = image.broker(self.node) {
-            self.checkpoints.checked_as.get_or_init(|| (image.cluster_id(), broker.epoch));
+            self.checkpoints.registration.get_or_init(|| (image.cluster_id(), broker.epoch));
         }
     }
 
-    pub(super) fn known(&self, partition: &Partition, found: &Checkpoint) -> Known {
+    pub(super) fn checkpoint_row(&self, partition: &Partition, checkpoint: &Checkpoint) -> CheckpointRow {
         let name = partition.topic_partition();
         let topic_id = partition.topic_id();
-        Known {
+        CheckpointRow {
             topic_id: Some(topic_id),
-            flushed: Some(found.flushed),
-            high_watermark: Some(found.high_watermark),
-            log_start: Some(found.log_start),
-            compacted: Some(found.compacted).filter(|offset| *offset > Offset::ZERO),
-            incomplete: self.controller_requests.evidence.is_incomplete((topic_id, name.partition)),
+            flushed: Some(checkpoint.flushed),
+            high_watermark: Some(checkpoint.high_watermark),
+            log_start: Some(checkpoint.log_start),
+            compacted: Some(checkpoint.compacted).filter(|offset| *offset > Offset::ZERO),
+            incomplete: self.controller_requests.evidence.is_incomplete(PartitionId::new(topic_id, name.partition)),
         }
     }
 
@@ -82,8 +83,8 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     fn write_capped(&self, committed_only: bool) {
-        let _alone = self.checkpoints.writing.lock();
-        let mut found = BTreeMap::new();
+        let _write_guard = self.checkpoints.writing.lock();
+        let mut offsets = BTreeMap::new();
         let mut capped = Vec::new();
         for partition in self.table.all() {
             // A partition that was deleted meanwhile has no checkpoint.
@@ -92,12 +93,12 @@ impl<F: Fetchers> Reconciler<F> {
                 checkpoint.flushed = checkpoint.high_watermark;
                 capped.push((Arc::clone(&partition), checkpoint.flushed));
             }
-            found.insert(partition.topic_partition().clone(), checkpoint);
+            offsets.insert(partition.topic_partition().clone(), checkpoint);
         }
         let is_written = !self.checkpoints.is_suspended();
-        match self.save_checkpoints(&found) {
+        match self.save_checkpoints(&offsets) {
             Ok(()) if is_written => {
-                capped.iter().for_each(|(one, at)| one.checkpoints().checkpointed_at(*at))
+                capped.iter().for_each(|(partition, at)| partition.checkpoints().checkpointed_at(*at))
             }
             Ok(()) => {}
             Err(error) => {
@@ -109,30 +110,30 @@ impl<F: Fetchers> Reconciler<F> {
     /// Replaces the checkpoint files. Partitions that did not open keep their previous rows.
     pub(crate) fn save_checkpoints(
         &self,
-        found: &BTreeMap<TopicPartition, Checkpoint>,
+        offsets: &BTreeMap<TopicPartition, Checkpoint>,
     ) -> Result<(), purlin_storage::Error> {
         if self.checkpoints.is_suspended() {
             return Ok(());
         }
-        let mut known: BTreeMap<_, _> =
-            self.failed().values().map(|one| (one.name.clone(), one.known)).collect_tree();
+        let mut all_rows: BTreeMap<_, _> =
+            self.failed().values().map(|unopened| (unopened.name.clone(), unopened.checkpoint_row)).collect_tree();
         for partition in self.table.all() {
             let name = partition.topic_partition();
-            let Some(found) = found.get(name) else { continue };
-            known.insert(name.clone(), self.known(&partition, found));
+            let Some(offsets) = offsets.get(name) else { continue };
+            all_rows.insert(name.clone(), self.checkpoint_row(&partition, offsets));
         }
         if let Some((_, broker_epoch)) = self.checkpoints.run() {
-            Checked { broker_epoch, rows: known.clone() }.write(&*self.disk, &self.logs_dir)?;
+            ReplicaCheckpoint { broker_epoch, rows: all_rows.clone() }.write(&*self.disk, &self.logs_dir)?;
         }
-        let write = |file: &str, column: fn(&Known) -> Option<Offset>| {
-            let rows = known.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));
+        let write = |file: &str, column: fn(&CheckpointRow) -> Option<Offset>| {
+            let rows = all_rows.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));
             checkpoint::write_offsets(&self.disk, &self.logs_dir, file, &rows.collect_tree())
         };
         write(RECOVERY_POINT, |row| row.flushed)?;
         write(HIGH_WATERMARK, |row| row.high_watermark)?;
         write(LOG_START, |row| row.log_start)?;
         // The file is not created on a node that has compacted nothing.
-        let unused = known.values().all(|row| row.compacted.is_none());
+        let unused = all_rows.values().all(|row| row.compacted.is_none());
         if unused && matches!(self.disk.exists(&self.logs_dir.join(COMPACTED)), Ok(false)) {
             return Ok(());
         }

@@ -4,23 +4,23 @@
 //! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
 //! the same run. A copy of a running node has neither.
 
-use super::checked::{self, Checked};
+use super::checked::{self, ReplicaCheckpoint};
 use super::{Fetchers, Reconciler};
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionId};
 use purlin_storage::{read_small, replace_small};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "clean-stop";
 
-/// The file's content. The order of fields is a format.
+/// The file's content. The order of the fields is part of the stored format.
 #[derive(Debug, Serialize, Deserialize)]
 struct CleanStop {
     /// The cluster and registration that wrote the file. A forced recovery changes the cluster id,
     /// and the new cluster's ELRs prove nothing about a survivor.
     run: (ClusterId, BrokerEpoch),
-    ends: Vec<((TopicId, PartitionIndex), Offset)>,
-    /// The peers that may stop, or have stopped, by plan.
+    ends: Vec<(PartitionId, Offset)>,
+    /// The peers whose stop, past or coming, is planned and not a failure.
     peers: Vec<NodeId>,
 }
 
@@ -29,9 +29,9 @@ impl<F: Fetchers> Reconciler<F> {
     /// has changed no log, and keeps the previous run's file.
     pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
-        let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };
+        let Some(last) = ReplicaCheckpoint::read(&*self.disk, &self.logs_dir) else { return };
         let ends = last.rows.iter().filter_map(|(name, row)| {
-            let partition_id = (row.topic_id?, name.partition);
+            let partition_id = PartitionId::new(row.topic_id?, name.partition);
             self.controller_requests
                 .evidence
                 .covers_replica(partition_id)
@@ -54,8 +54,8 @@ impl<F: Fetchers> Reconciler<F> {
         for (partition_id, end) in ends {
             let log = self
                 .table
-                .by_id(partition_id.0, partition_id.1)
-                .and_then(|one| one.integrity().log_summary());
+                .by_id(partition_id.topic_id, partition_id.partition)
+                .and_then(|partition| partition.integrity().log_summary());
             if log.is_some_and(|log| log.end == end) {
                 self.controller_requests.evidence.stopped(partition_id);
             }

@@ -6,7 +6,7 @@ use purlin_base::env::chores::Chores;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{TopicId, TopicPartition};
+use purlin_base::types::{PartitionId, TopicId, TopicPartition};
 use purlin_metadata::Image;
 use purlin_metadata::state::{LeaderRecoveryState, Topic};
 use purlin_replication::partition::Partition;
@@ -60,7 +60,7 @@ fn remove(disk: &dyn Disk, dir: &Path) {
 
 /// What becomes of the directory of a replica that the metadata no longer puts on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Leftover {
+enum Disposition {
     /// The topic is on record as deleted.
     Deleted,
     /// The replica moved away, and the partition's replicas are all in sync.
@@ -77,20 +77,20 @@ fn is_deleted(image: &Image, id: TopicId) -> bool {
 
 /// Decides what becomes of a directory. `is_old` says that it is from before the metadata recorded
 /// elections that lost data.
-fn leftover(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Leftover {
+fn disposition(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Disposition {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
-    let Some((topic, partition)) = topic.and_then(|t| Some((t, t.partition(name.partition)?)))
+    let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
     else {
-        return if is_deleted(image, id) { Leftover::Deleted } else { Leftover::Stray };
+        return if is_deleted(image, id) { Disposition::Deleted } else { Disposition::Stray };
     };
     if is_old || topic.had_risky_election(name.partition) {
-        return Leftover::Stray;
+        return Disposition::Stray;
     }
-    let is_whole = partition.leader.is_some_and(|leader| state.is_active(leader))
+    let is_fully_replicated = partition.leader.is_some_and(|leader| state.is_active(leader))
         && partition.isr.len() == partition.replicas.len()
         && partition.recovery == LeaderRecoveryState::Recovered;
-    if is_whole { Leftover::Redundant } else { Leftover::Pending }
+    if is_fully_replicated { Disposition::Redundant } else { Disposition::Pending }
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -110,20 +110,20 @@ impl<F: Fetchers> Reconciler<F> {
         let checks = !Mutant::CheckpointsTrusted.is_active();
         // A directory without a readable id may be of an older topic of this name. If peers have a
         // copy, it is set aside instead of being guessed at.
-        let unnamed = || {
-            let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
+        let guess_owner = || {
+            let is_sole = topic.partitions().any(|(_, partition)| partition.replicas.len() == 1);
             let is_known = self.shared.has_durable_offsets(topic.id, dir);
             if is_known || is_sole { topic.id } else { TopicId([0; 16]) }
         };
         let owner = match checkpoint::read_topic_id(&self.disk, dir) {
-            Ok(Some(found)) if found == topic.id => return Ok(true),
-            Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
+            Ok(Some(stored_id)) if stored_id == topic.id => return Ok(true),
+            Ok(Some(stored_id)) if !(checks && resembles(stored_id, topic.id)) => stored_id,
             Ok(None) if !is_old_log(&*self.disk, dir)? && self.has_records(dir)? => {
-                checkpointed.unwrap_or_else(unnamed)
+                checkpointed.unwrap_or_else(guess_owner)
             }
             Ok(_) => checkpointed.unwrap_or(topic.id),
             Err(purlin_storage::Error::Malformed { .. }) if checks => {
-                checkpointed.unwrap_or_else(unnamed)
+                checkpointed.unwrap_or_else(guess_owner)
             }
             Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
             Err(error) => return Err(io::Error::other(error.to_string())),
@@ -138,7 +138,7 @@ impl<F: Fetchers> Reconciler<F> {
             return Ok(true);
         }
         let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
-        self.sync_names();
+        self.sync_logs_dir();
         self.removal.request_directory_scan();
         if !is_deleted(image, owner) {
             purlin_base::warn!(
@@ -190,7 +190,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Sets aside the directories that the metadata does not know, and removes what an earlier
     /// run began to remove. Moved and deleted replicas are left to [`Self::remove_moved`].
-    pub(super) fn tidy_up(&self, image: &Image) {
+    pub(super) fn clean_up_directories(&self, image: &Image) {
         let entries = match self.disk.list(&self.logs_dir) {
             Ok(entries) => entries,
             Err(error) => {
@@ -208,11 +208,11 @@ impl<F: Fetchers> Reconciler<F> {
                 self.restore_stray(image, &dir, stem);
                 continue;
             }
-            if let Some((id, Leftover::Stray)) = self.unassigned(image, &entry.name) {
+            if let Some((id, Disposition::Stray)) = self.unassigned(image, &entry.name) {
                 self.keep_as_stray(&dir, id);
             }
         }
-        self.sync_names();
+        self.sync_logs_dir();
     }
 
     fn keep_as_stray(&self, dir: &Path, id: TopicId) {
@@ -226,11 +226,12 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// The topic id and the fate of a partition directory that the metadata does not put here.
-    fn unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Leftover)> {
+    /// The topic id and the disposition of a partition directory that the metadata does not put
+    /// here.
+    fn unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Disposition)> {
         let name = TopicPartition::parse(dir_name)?;
-        let known = image.topic_by_name(name.topic.as_str());
-        if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
+        let topic_of_name = image.topic_by_name(name.topic.as_str());
+        if topic_of_name.is_some_and(|topic| self.has_local_replica(topic, name.partition)) {
             return None;
         }
         // An open replica is removed by the change that takes it away.
@@ -240,7 +241,7 @@ impl<F: Fetchers> Reconciler<F> {
         let id = self.owner_of(dir_name);
         // A directory that cannot be inspected is kept.
         let is_old = is_old_log(&*self.disk, &self.logs_dir.join(dir_name)).unwrap_or(true);
-        Some((id, leftover(image, &name, id, is_old)))
+        Some((id, disposition(image, &name, id, is_old)))
     }
 
     /// The topic id that a directory holds, or zero. The id in a stray's name may be a guess.
@@ -256,13 +257,13 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.removal.is_due.load(Ordering::Relaxed) {
             return;
         }
-        let turn = self.take_turn();
+        let deferred_work = self.lock_changes();
         let image = &*image();
-        if !self.is_current(image) || turn.start.is_some() {
+        if !self.is_current(image) || deferred_work.start.is_some() {
             return;
         }
         let Ok(entries) = self.disk.list(&self.logs_dir) else { return };
-        let mut doomed = Vec::new();
+        let mut to_remove = Vec::new();
         let mut moved = BTreeSet::new();
         let mut strays = Vec::new();
         let mut is_due = self.failed_count() > 0;
@@ -270,19 +271,19 @@ impl<F: Fetchers> Reconciler<F> {
             let dir = self.logs_dir.join(&entry.name);
             if dir.extension().is_some_and(|suffix| suffix == STRAY) {
                 match self.owner_of(&entry.name) {
-                    id if is_deleted(image, id) => doomed.extend(self.mark_for_removal(&dir, id)),
+                    id if is_deleted(image, id) => to_remove.extend(self.mark_for_removal(&dir, id)),
                     _ => strays.push(dir),
                 }
-            } else if let Some((id, leftover)) = self.unassigned(image, &entry.name) {
-                match leftover {
-                    Leftover::Deleted | Leftover::Redundant => {
+            } else if let Some((id, disposition)) = self.unassigned(image, &entry.name) {
+                match disposition {
+                    Disposition::Deleted | Disposition::Redundant => {
                         moved.extend(
-                            TopicPartition::parse(&entry.name).map(|one| (id, one.partition)),
+                            TopicPartition::parse(&entry.name).map(|name| PartitionId::new(id, name.partition)),
                         );
-                        doomed.extend(self.mark_for_removal(&dir, id));
+                        to_remove.extend(self.mark_for_removal(&dir, id));
                     }
-                    Leftover::Pending => {}
-                    Leftover::Stray => self.keep_as_stray(&dir, id),
+                    Disposition::Pending => {}
+                    Disposition::Stray => self.keep_as_stray(&dir, id),
                 }
             } else {
                 continue;
@@ -291,26 +292,26 @@ impl<F: Fetchers> Reconciler<F> {
         }
         self.removal.is_due.store(is_due, Ordering::Relaxed);
         *self.removal.strays.lock() = strays;
-        if !doomed.is_empty() {
+        if !to_remove.is_empty() {
             purlin_base::info!(
-                replicas = doomed.len(),
+                replicas = to_remove.len(),
                 "removing replicas that moved to other nodes or were deleted"
             );
-            self.sync_names();
+            self.sync_logs_dir();
             // The flushed offsets are dropped first, or a replica without its directory would look
             // lost.
-            let stays =
-                |topic, index| !moved.contains(&(topic, index)) && !is_deleted(image, topic);
-            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+            let is_kept =
+                |topic, index| !moved.contains(&PartitionId::new(topic, index)) && !is_deleted(image, topic);
+            if let Err(error) = self.shared.sync_durable_offsets(is_kept) {
                 purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
             }
-            self.remove_directories(doomed);
+            self.remove_directories(to_remove);
         }
     }
 
     /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a
     /// directory back under its old name; the next start then sets it aside.
-    pub(super) fn sync_names(&self) {
+    pub(super) fn sync_logs_dir(&self) {
         if let Err(error) = self.disk.sync_dir(&self.logs_dir) {
             purlin_base::error!(%error, dir = %self.logs_dir.display(), "cannot be synced");
         }

@@ -32,13 +32,13 @@ pub(crate) use fetchers::Fetchers;
 pub(crate) use watermarks::WatermarkFile;
 
 use super::controller_requests::ControllerRequests;
-use checked::Known;
+use checked::CheckpointRow;
 use checkpoints::Checkpoints;
-use open::{OpenTime, Unopened};
+use open::{OpenTime, UnopenedPartition};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{IncarnationId, PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, IncarnationId, PartitionIndex, TopicId};
 use purlin_broker::handles::Core;
 use purlin_metadata::state::recovery::Departures;
 use purlin_metadata::state::{Topic, TopicChange};
@@ -70,12 +70,12 @@ pub(crate) struct Reconciler<F = Manager> {
     /// The fetchers that copy from the leaders.
     pub(crate) fetchers: Arc<F>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
-    pub(crate) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
+    pub(crate) failed: Mutex<BTreeMap<PartitionId, UnopenedPartition>>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) departures: Mutex<Departures>,
     /// Held while partitions are opened or deleted, so that no directory is opened twice. If it is
     /// poisoned, the stop cannot be clean, because a change may be half done.
-    pub(crate) turn: std::sync::Mutex<Deferred>,
+    pub(crate) deferred_work: std::sync::Mutex<DeferredWork>,
 }
 
 impl<F> Deref for Reconciler<F> {
@@ -88,7 +88,7 @@ impl<F> Deref for Reconciler<F> {
 
 /// Work that waits for current metadata.
 #[derive(Debug, Default)]
-pub(crate) struct Deferred {
+pub(crate) struct DeferredWork {
     /// Set while the stored partitions are not open yet, to whether the previous run stopped
     /// cleanly.
     start: Option<bool>,
@@ -102,7 +102,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
     /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
     pub(crate) fn open_all(&self, image: &Image, clean_shutdown: bool) {
-        let mut deferred = self.take_turn();
+        let mut deferred = self.lock_changes();
         if self.is_current(image) {
             self.open_stored(image, clean_shutdown);
         } else {
@@ -114,7 +114,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
     /// them already. They stay idle, and are kept if current metadata confirms them.
     pub(crate) fn open_for_reading(&self, image: &Image) {
-        let deferred = self.take_turn();
+        let deferred = self.lock_changes();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
             self.open_unconfirmed(image, clean_shutdown);
         }
@@ -128,7 +128,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
-        let mut deferred = match self.turn.try_lock() {
+        let mut deferred = match self.deferred_work.try_lock() {
             Ok(deferred) => deferred,
             Err(TryLockError::Poisoned(_)) => return Some(false),
             Err(TryLockError::WouldBlock) => return None,
@@ -145,7 +145,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Applies one image and its delta to the partitions.
     pub(crate) fn apply(&self, image: &Image, delta: &Delta) {
-        let mut deferred = self.take_turn();
+        let mut deferred = self.lock_changes();
         if !self.is_current(image) || deferred.is_stopping {
             deferred.changes = true;
             return;
@@ -172,12 +172,12 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     fn apply_changes(&self, image: &Image, delta: &Delta) {
-        let mut doomed = Vec::new();
+        let mut to_remove = Vec::new();
         for (topic_id, change) in &delta.topics {
             if matches!(change, TopicChange::Deleted(_)) {
                 let held = self.table.indexes_of(*topic_id);
-                doomed.extend(held.into_iter().filter_map(|index| self.take_out(*topic_id, index)));
-                self.failed().retain(|(failed, _), _| failed != topic_id);
+                to_remove.extend(held.into_iter().filter_map(|index| self.remove_from_table(*topic_id, index)));
+                self.failed().retain(|id, _| id.topic_id != *topic_id);
                 self.controller_requests.forget(*topic_id);
             }
         }
@@ -185,33 +185,33 @@ impl<F: Fetchers> Reconciler<F> {
         for (topic_id, change) in &delta.topics {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
             if let TopicChange::Changed(changed) = change {
-                let left = changed.iter().filter(|index| !self.is_ours(topic, **index));
-                doomed.extend(left.filter_map(|index| self.take_out(*topic_id, *index)));
+                let left = changed.iter().filter(|index| !self.has_local_replica(topic, **index));
+                to_remove.extend(left.filter_map(|index| self.remove_from_table(*topic_id, *index)));
             }
             let missing = |index: &PartitionIndex| self.table.by_id(*topic_id, *index).is_none();
-            let concerned = self.concerned(topic, change).into_iter();
-            openings.extend(concerned.filter(missing).map(|index| (topic, index)));
+            let affected_partitions = self.affected_partitions(topic, change).into_iter();
+            openings.extend(affected_partitions.filter(missing).map(|index| (topic, index)));
         }
-        let removed: BTreeSet<_> = doomed
+        let removed: BTreeSet<_> = to_remove
             .iter()
-            .map(|one| (one.topic_id(), one.topic_partition().partition))
+            .map(|partition| PartitionId::new(partition.topic_id(), partition.topic_partition().partition))
             .collect_tree();
         // The directories are renamed before a new topic can take one of their names.
-        let doomed: Vec<PathBuf> =
-            doomed.iter().filter_map(|partition| self.set_aside(partition)).collect();
-        if !doomed.is_empty() {
-            self.sync_names();
+        let to_remove: Vec<PathBuf> =
+            to_remove.iter().filter_map(|partition| self.set_aside(partition)).collect();
+        if !to_remove.is_empty() {
+            self.sync_logs_dir();
             // This must precede the first record of a new topic with an old name. Otherwise, after
             // a crash, it would start at the old topic's log start, and lose the acknowledged
             // records below it.
             self.write_checkpoints();
             // A replica that is assigned here again starts empty, and has lost nothing.
-            let stays = |topic, index| !removed.contains(&(topic, index));
-            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+            let is_kept = |topic, index| !removed.contains(&PartitionId::new(topic, index));
+            if let Err(error) = self.shared.sync_durable_offsets(is_kept) {
                 purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
             }
         }
-        self.open_each(image, openings, OpenTime::Running, |_| Known::default());
+        self.open_each(image, openings, OpenTime::Running, |_| CheckpointRow::default());
         self.configure_changed(image, delta);
         for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
             self.fetchers.set_address(broker.id, &broker.rpc);
@@ -221,18 +221,18 @@ impl<F: Fetchers> Reconciler<F> {
             }
         }
         self.assign_changed(image, delta);
-        self.remove_directories(doomed);
+        self.remove_directories(to_remove);
     }
 
     /// As [`Self::failed_count`], without those whose first attempt is still running.
     pub(crate) fn open_failures(&self) -> usize {
-        self.failed().values().filter(|one| one.has_failed).count()
+        self.failed().values().filter(|unopened| unopened.has_failed).count()
     }
 
     /// The names of the partitions that [`Self::open_failures`] counts.
     pub(crate) fn unopened(&self) -> Vec<String> {
         let failed = self.failed();
-        failed.values().filter(|one| one.has_failed).map(|one| one.name.to_string()).collect()
+        failed.values().filter(|unopened| unopened.has_failed).map(|unopened| unopened.name.to_string()).collect()
     }
 
     /// How many partitions did not open.
@@ -240,17 +240,17 @@ impl<F: Fetchers> Reconciler<F> {
         self.failed().len()
     }
 
-    fn take_turn(&self) -> std::sync::MutexGuard<'_, Deferred> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_changes(&self) -> std::sync::MutexGuard<'_, DeferredWork> {
+        self.deferred_work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn failed(&self) -> MutexGuard<'_, BTreeMap<(TopicId, PartitionIndex), Unopened>> {
+    fn failed(&self) -> MutexGuard<'_, BTreeMap<PartitionId, UnopenedPartition>> {
         // The map is only ever changed by whole inserts and removes.
         self.failed.lock()
     }
 
     /// The partitions of a topic that have a replica here.
-    fn ours<'a>(&self, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + use<'a, F> {
+    fn local_partitions<'a>(&self, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + use<'a, F> {
         let node = self.node;
         topic
             .partitions()
@@ -258,26 +258,26 @@ impl<F: Fetchers> Reconciler<F> {
             .map(|(index, _)| index)
     }
 
-    fn is_ours(&self, topic: &Topic, index: PartitionIndex) -> bool {
+    fn has_local_replica(&self, topic: &Topic, index: PartitionIndex) -> bool {
         topic.partition(index).is_some_and(|partition| partition.replicas.contains(&self.node))
     }
 
     /// The partitions with a replica here that a change of their topic concerns.
-    fn concerned(&self, topic: &Topic, change: &TopicChange) -> Vec<PartitionIndex> {
+    fn affected_partitions(&self, topic: &Topic, change: &TopicChange) -> Vec<PartitionIndex> {
         match change {
             TopicChange::Changed(changed) => {
-                changed.iter().copied().filter(|index| self.is_ours(topic, *index)).collect()
+                changed.iter().copied().filter(|index| self.has_local_replica(topic, *index)).collect()
             }
-            _ => self.ours(topic).collect(),
+            _ => self.local_partitions(topic).collect(),
         }
     }
 
     /// Takes a partition out of the table, so that nobody finds it any more.
-    fn take_out(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+    fn remove_from_table(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
         let partition = self.table.by_id(topic_id, index)?;
         self.fetchers.remove(topic_id, index);
         self.table.remove(topic_id, index);
-        self.controller_requests.evidence.forget((topic_id, index));
+        self.controller_requests.evidence.forget(PartitionId::new(topic_id, index));
         partition.retire();
         Some(partition)
     }

@@ -1,11 +1,11 @@
 //! Opens partitions, and records which of them lost records or did not open.
 
-use super::checked::Known;
-use super::remembered::Remembered;
+use super::checked::CheckpointRow;
+use super::remembered::StoredCheckpoints;
 use super::{Fetchers, Reconciler, watermarks};
 use crate::limits::PARTITION_OPENERS_MAX;
 use purlin_base::env::spawn;
-use purlin_base::types::{Offset, PartitionIndex, TopicPartition};
+use purlin_base::types::{PartitionId, Offset, PartitionIndex, TopicPartition};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_replication::partition::{OpenOptions, Partition};
@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 /// A partition that did not open.
 #[derive(Debug)]
-pub(crate) struct Unopened {
+pub(crate) struct UnopenedPartition {
     pub(super) name: TopicPartition,
-    pub(super) known: Known,
+    pub(super) checkpoint_row: CheckpointRow,
     /// False during the first attempt.
     pub(super) has_failed: bool,
 }
@@ -43,8 +43,8 @@ impl OpenTime {
 impl<F: Fetchers> Reconciler<F> {
     /// Opens the partitions that the previous run left, and sets aside unknown directories.
     pub(super) fn open_stored(&self, image: &Image, clean_shutdown: bool) {
-        let remembered = Remembered::read(&self.disk, &self.logs_dir);
-        let stored = remembered.broker_epoch();
+        let stored_checkpoints = StoredCheckpoints::read(&self.disk, &self.logs_dir);
+        let stored = stored_checkpoints.broker_epoch();
         let served = image.state().last_served(self.node);
         let rolled_back = image.state().is_rolled_back(self.node, stored);
         if rolled_back {
@@ -55,15 +55,15 @@ impl<F: Fetchers> Reconciler<F> {
                  incomplete until they are in sync again"
             );
         }
-        let moment = OpenTime::Start { clean_shutdown };
-        self.confirm_open(image, moment, rolled_back);
-        self.tidy_up(image);
+        let open_time = OpenTime::Start { clean_shutdown };
+        self.confirm_open(image, open_time, rolled_back);
+        self.clean_up_directories(image);
         let mut openings = self.assigned(image);
         let count = openings.len();
         openings.retain(|(topic, index)| self.table.by_id(topic.id, *index).is_none());
-        self.open_each(image, openings, moment, |name| {
-            let known = remembered.of(name);
-            Known { incomplete: known.incomplete || rolled_back, ..known }
+        self.open_each(image, openings, open_time, |name| {
+            let checkpoint_row = stored_checkpoints.of(name);
+            CheckpointRow { incomplete: checkpoint_row.incomplete || rolled_back, ..checkpoint_row }
         });
         if let Some(epoch) = stored.filter(|_| clean_shutdown && !rolled_back) {
             self.trust_clean_stop((image.cluster_id(), epoch));
@@ -71,7 +71,7 @@ impl<F: Fetchers> Reconciler<F> {
         self.restore_watermarks();
         self.restore_promised();
         self.checkpoints.suspend(false);
-        self.enable_checked_file(image);
+        self.enable_replica_checkpoint(image);
         // This must precede any append. A recovery point above the recovered log end would vouch
         // for bytes that are written only now, and a deleted topic's rows would be taken for those
         // of the next topic of its name.
@@ -84,8 +84,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens the directories that `image` assigns to this node and that carry the right topic id.
     /// Creates, renames and deletes none.
     pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
-        let remembered = Remembered::read(&self.disk, &self.logs_dir);
-        let moment = OpenTime::Unconfirmed { clean_shutdown };
+        let stored_checkpoints = StoredCheckpoints::read(&self.disk, &self.logs_dir);
+        let open_time = OpenTime::Unconfirmed { clean_shutdown };
         let threads = PARTITION_OPENERS_MAX;
         let openings = self.assigned(image);
         spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
@@ -95,7 +95,7 @@ impl<F: Fetchers> Reconciler<F> {
             if !owner.is_ok_and(|owner| owner == Some(topic.id)) {
                 return;
             }
-            match self.try_open(image, topic, &name, remembered.of(&name), moment) {
+            match self.try_open(image, topic, &name, stored_checkpoints.of(&name), open_time) {
                 Ok(partition) => {
                     partition.history().set_bounds(topic.bounds(index));
                     self.table.insert(partition);
@@ -110,16 +110,16 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Checks the partitions that were opened for reading against current metadata.
-    fn confirm_open(&self, image: &Image, moment: OpenTime, rolled_back: bool) {
+    fn confirm_open(&self, image: &Image, open_time: OpenTime, rolled_back: bool) {
         let evidence = &self.controller_requests.evidence;
         for partition in self.table.all() {
             let topic_id = partition.topic_id();
             let index = partition.topic_partition().partition;
-            match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
-                None => drop(self.take_out(topic_id, index)),
-                Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
-                    evidence.forget((topic_id, index));
-                    self.report_loss(topic, index, moment);
+            match image.topic_by_id(topic_id).filter(|topic| self.has_local_replica(topic, index)) {
+                None => drop(self.remove_from_table(topic_id, index)),
+                Some(topic) if rolled_back || evidence.is_incomplete(PartitionId::new(topic_id, index)) => {
+                    evidence.forget(PartitionId::new(topic_id, index));
+                    self.report_loss(topic, index, open_time);
                 }
                 Some(_) => {}
             }
@@ -127,12 +127,12 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
-        let ours = |topic| self.ours(topic).map(move |index| (topic, index));
-        image.topics().flat_map(ours).collect()
+        let local_partitions = |topic| self.local_partitions(topic).map(move |index| (topic, index));
+        image.topics().flat_map(local_partitions).collect()
     }
 
     fn restore_watermarks(&self) {
-        for ((topic_id, index), watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
+        for (PartitionId { topic_id, partition: index }, watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
             if let Some(partition) = self.table.by_id(topic_id, index) {
                 partition.checkpoints().restore_watermark(watermark);
             }
@@ -143,20 +143,20 @@ impl<F: Fetchers> Reconciler<F> {
         &self,
         image: &Image,
         openings: Vec<(&Topic, PartitionIndex)>,
-        moment: OpenTime,
-        known: impl Fn(&TopicPartition) -> Known + Sync,
+        open_time: OpenTime,
+        row_of: impl Fn(&TopicPartition) -> CheckpointRow + Sync,
     ) {
         let threads = if F::THREADED { PARTITION_OPENERS_MAX } else { 1 };
         spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
-            let known = known(&TopicPartition::new(topic.name.clone(), index));
-            self.open(image, topic, index, known, moment);
+            let checkpoint_row = row_of(&TopicPartition::new(topic.name.clone(), index));
+            self.open(image, topic, index, checkpoint_row, open_time);
         });
     }
 
     /// Retries the partitions that did not open. The image is read under the lock, because an older
     /// one could bring a deleted topic back.
     pub(crate) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
-        let _turn = self.take_turn();
+        let _changes_guard = self.lock_changes();
         let image = &*image();
         if !self.is_current(image) {
             return;
@@ -164,15 +164,15 @@ impl<F: Fetchers> Reconciler<F> {
         let failed: Vec<_> = self
             .failed()
             .iter()
-            .map(|(partition_id, unopened)| (*partition_id, unopened.known))
+            .map(|(partition_id, unopened)| (*partition_id, unopened.checkpoint_row))
             .collect();
-        for ((topic_id, index), known) in failed {
-            let topic = image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index));
+        for (PartitionId { topic_id, partition: index }, checkpoint_row) in failed {
+            let topic = image.topic_by_id(topic_id).filter(|topic| self.has_local_replica(topic, index));
             let Some(topic) = topic else {
-                self.failed().remove(&(topic_id, index));
+                self.failed().remove(&PartitionId::new(topic_id, index));
                 continue;
             };
-            self.open(image, topic, index, known, OpenTime::Running);
+            self.open(image, topic, index, checkpoint_row, OpenTime::Running);
             if let Some(partition) = self.table.by_id(topic_id, index) {
                 self.assign(image, topic, &partition);
             }
@@ -199,7 +199,7 @@ impl<F: Fetchers> Reconciler<F> {
             matches!(self.disk.exists(&self.logs_dir), Ok(true))
                 && matches!(self.disk.exists(&self.logs_dir.join(name.to_string())), Ok(false))
         };
-        let has_peers = || image.partition(name).is_some_and(|decided| decided.replicas.len() > 1);
+        let has_peers = || image.partition(name).is_some_and(|partition_state| partition_state.replicas.len() > 1);
         partition.health().can_reopen()
             || (partition.failure().is_some() && has_peers() && is_gone())
     }
@@ -207,22 +207,22 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
     /// its old leadership with a shorter log.
     pub(crate) fn reopen(&self, image: &Image, stopped: &Partition) {
-        let _turn = self.take_turn();
+        let _changes_guard = self.lock_changes();
         let topic_id = stopped.topic_id();
         let name = stopped.topic_partition();
         let index = name.partition;
-        // It may have been deleted while this waited for its turn.
-        let current = self.table.by_id(topic_id, index).filter(|one| std::ptr::eq(&**one, stopped));
-        let found = current.and_then(|one| one.checkpoints().checkpoint());
-        let (Some(topic), Some(found)) = (image.topic_by_id(topic_id), found) else { return };
-        if !topic.partition(index).is_some_and(|decided| decided.offline.contains(&self.node)) {
+        // It may have been deleted while this waited for the lock.
+        let current = self.table.by_id(topic_id, index).filter(|partition| std::ptr::eq(&**partition, stopped));
+        let checkpoint = current.and_then(|partition| partition.checkpoints().checkpoint());
+        let (Some(topic), Some(checkpoint)) = (image.topic_by_id(topic_id), checkpoint) else { return };
+        if !topic.partition(index).is_some_and(|partition_state| partition_state.offline.contains(&self.node)) {
             return;
         }
-        let known = self.known(stopped, &found);
+        let checkpoint_row = self.checkpoint_row(stopped, &checkpoint);
         self.failed()
-            .insert((topic_id, index), Unopened { name: name.clone(), known, has_failed: true });
-        self.take_out(topic_id, index);
-        self.open(image, topic, index, known, OpenTime::Running);
+            .insert(PartitionId::new(topic_id, index), UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: true });
+        self.remove_from_table(topic_id, index);
+        self.open(image, topic, index, checkpoint_row, OpenTime::Running);
         // It gets its role with the change that brings it back online.
     }
 
@@ -231,30 +231,30 @@ impl<F: Fetchers> Reconciler<F> {
         image: &Image,
         topic: &Topic,
         index: PartitionIndex,
-        known: Known,
-        moment: OpenTime,
+        checkpoint_row: CheckpointRow,
+        open_time: OpenTime,
     ) {
         let name = TopicPartition::new(topic.name.clone(), index);
         // The partition is noted as failed first, so that it is retried even after a panic. A
         // second attempt keeps the checkpoints of the first.
-        let unopened = Unopened { name: name.clone(), known, has_failed: false };
-        let known = self.failed().entry((topic.id, index)).or_insert(unopened).known;
-        match self.try_open(image, topic, &name, known, moment) {
+        let unopened = UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: false };
+        let checkpoint_row = self.failed().entry(PartitionId::new(topic.id, index)).or_insert(unopened).checkpoint_row;
+        match self.try_open(image, topic, &name, checkpoint_row, open_time) {
             Ok(partition) => {
-                self.failed().remove(&(topic.id, index));
+                self.failed().remove(&PartitionId::new(topic.id, index));
                 // A partition of an older topic id was taken out before.
                 let replaced = self.table.insert(partition);
                 if let Some(old) = replaced {
                     old.retire();
                 }
-                self.controller_requests.opened((topic.id, index));
+                self.controller_requests.opened(PartitionId::new(topic.id, index));
             }
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
-                self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
+                self.failed().entry(PartitionId::new(topic.id, index)).and_modify(|entry| entry.has_failed = true);
                 self.removal.request_directory_scan();
                 // Others have to lead it meanwhile.
-                self.controller_requests.failed((topic.id, index));
+                self.controller_requests.failed(PartitionId::new(topic.id, index));
             }
         }
     }
@@ -264,42 +264,42 @@ impl<F: Fetchers> Reconciler<F> {
         image: &Image,
         topic: &Topic,
         name: &TopicPartition,
-        known: Known,
-        moment: OpenTime,
+        checkpoint_row: CheckpointRow,
+        open_time: OpenTime,
     ) -> Result<Arc<Partition>, String> {
         let dir = self.logs_dir.join(name.to_string());
-        let is_its_own = self
-            .claim_directory(image, topic, &dir, known.topic_id)
+        let owns_directory = self
+            .claim_directory(image, topic, &dir, checkpoint_row.topic_id)
             .map_err(|error| error.to_string())?;
-        let is_recreated = known.topic_id.is_some_and(|id| image.state().was_deleted(id));
-        if !is_its_own
+        let is_recreated = checkpoint_row.topic_id.is_some_and(|id| image.state().was_deleted(id));
+        if !owns_directory
             && !is_recreated
-            && known.flushed.is_some_and(|flushed| flushed > Offset::ZERO)
+            && checkpoint_row.flushed.is_some_and(|flushed| flushed > Offset::ZERO)
         {
             purlin_base::error!(
-                partition = %name, flushed = %known.flushed.unwrap_or(Offset::ZERO),
+                partition = %name, flushed = %checkpoint_row.flushed.unwrap_or(Offset::ZERO),
                 "no directory of this topic is here, although a checkpoint names the partition: \
                  unless an older topic had the name, its records are lost; it begins empty"
             );
         }
-        if !is_its_own || known.incomplete {
-            self.report_loss(topic, name.partition, moment);
+        if !owns_directory || checkpoint_row.incomplete {
+            self.report_loss(topic, name.partition, open_time);
         }
         // Offsets under the right topic id outlive the directory, and tell the log what it lost.
-        let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
-        let known = if applies { known } else { Known::default() };
+        let applies = checkpoint_row.topic_id.map_or(owns_directory, |id| id == topic.id);
+        let checkpoint_row = if applies { checkpoint_row } else { CheckpointRow::default() };
         // A replica that is being added has no copy to repair this one from.
-        let is_sole = topic.partition(name.partition).is_some_and(|one| {
+        let is_sole = topic.partition(name.partition).is_some_and(|partition_state| {
             let lacks_copy =
-                |id| one.adding.contains(id) && !one.isr.contains(id) && !one.elr.contains(id);
-            one.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
+                |id| partition_state.adding.contains(id) && !partition_state.isr.contains(id) && !partition_state.elr.contains(id);
+            partition_state.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
         });
         let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
         let hints = OpenHints {
             topic_id: Some(topic.id),
-            flushed_checkpoint: known.flushed,
-            log_start_checkpoint: known.log_start,
-            clean_shutdown: is_its_own && moment.follows_clean_shutdown(),
+            flushed_checkpoint: checkpoint_row.flushed,
+            log_start_checkpoint: checkpoint_row.log_start,
+            clean_shutdown: owns_directory && open_time.follows_clean_shutdown(),
             shared: Some(Arc::clone(&self.shared)),
             redundancy,
         };
@@ -313,16 +313,16 @@ impl<F: Fetchers> Reconciler<F> {
             config: self.log_config(image, &values),
             settings: self.settings(image, topic, name.partition, &values),
             hints,
-            high_watermark: known.high_watermark.unwrap_or(Offset::ZERO),
+            high_watermark: checkpoint_row.high_watermark.unwrap_or(Offset::ZERO),
             clock: Arc::clone(&self.clock),
             flusher: self.flusher.clone(),
             notices: Arc::clone(&self.notices),
         };
         let (partition, report) = Partition::open(options).map_err(|error| error.to_string())?;
         if self.shared.discards().is_some_and(|discards| discards.includes(&name.to_string())) {
-            self.controller_requests.evidence.suspect((topic.id, name.partition));
+            self.controller_requests.evidence.suspect(PartitionId::new(topic.id, name.partition));
         }
-        if let Some(compacted) = known.compacted {
+        if let Some(compacted) = checkpoint_row.compacted {
             partition.compaction().restore_compacted_offset(compacted);
         }
         if report.lost_flushed || report.corrupt_from.is_some() {
@@ -335,7 +335,7 @@ impl<F: Fetchers> Reconciler<F> {
             );
             // A recovery election is told of corrupt ranges separately: peers can repair them.
             if report.lost_flushed {
-                self.report_loss(topic, name.partition, moment);
+                self.report_loss(topic, name.partition, open_time);
             }
         } else if report.truncated_bytes > 0 || report.removed_segments > 0 {
             purlin_base::warn!(
@@ -352,15 +352,15 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
     /// member without a directory belongs to a new partition and has lost nothing.
-    fn report_loss(&self, topic: &Topic, index: PartitionIndex, moment: OpenTime) {
-        if matches!(moment, OpenTime::Unconfirmed { .. }) {
+    fn report_loss(&self, topic: &Topic, index: PartitionIndex, open_time: OpenTime) {
+        if matches!(open_time, OpenTime::Unconfirmed { .. }) {
             // Reported by `confirm_open`, which has the current replica sets.
-            return self.controller_requests.evidence.lost((topic.id, index));
+            return self.controller_requests.evidence.lost(PartitionId::new(topic.id, index));
         }
-        let Some(decided) = topic.partition(index) else { return };
-        let is_new = moment == OpenTime::Running && decided.isr.contains(&self.node);
-        if !is_new && decided.replicas.len() != 1 {
-            self.controller_requests.evidence.lost((topic.id, index));
+        let Some(partition_state) = topic.partition(index) else { return };
+        let is_new = open_time == OpenTime::Running && partition_state.isr.contains(&self.node);
+        if !is_new && partition_state.replicas.len() != 1 {
+            self.controller_requests.evidence.lost(PartitionId::new(topic.id, index));
         }
     }
 }

@@ -10,7 +10,7 @@ use purlin_storage::{read_small, replace_small};
 
 const FILE: &str = "promised-offsets";
 
-/// The file's content. The order of fields is a format.
+/// The file's content. The order of the fields is part of the stored format.
 type Rows = Vec<(TopicId, PartitionIndex, Acknowledged)>;
 
 impl<F: Fetchers> Reconciler<F> {

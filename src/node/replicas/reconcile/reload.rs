@@ -8,7 +8,7 @@ use purlin_metadata::state::configs::ConfigResource;
 impl<F: Fetchers> Reconciler<F> {
     /// Configures every partition again, as after a change of this broker's dynamic configs.
     pub(crate) fn reconfigure(&self, metadata: &purlin_metadata::Handle) {
-        let _turn = self.take_turn();
+        let _changes_guard = self.lock_changes();
         let configs = Tree::of([ConfigResource::Broker(self.node)]);
         // The image is read under the lock, so it is no older than the last one applied.
         self.configure_changed(&metadata.image(), &Delta { configs, ..Delta::default() });

@@ -3,7 +3,7 @@
 //! Invariant: no offset rests on one unchecked file where a second can contradict it. Every offset
 //! is safe to underestimate, so a disagreement yields the lower one.
 
-use super::checked::{Checked, Known};
+use super::checked::{ReplicaCheckpoint, CheckpointRow};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, Offset, TopicPartition};
@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 /// The checkpoint files of the previous run.
 #[derive(Debug)]
-pub(super) struct Remembered<'a> {
+pub(super) struct StoredCheckpoints<'a> {
     disk: &'a dyn Disk,
     logs_dir: &'a Path,
-    checked: Option<Checked>,
+    checked: Option<ReplicaCheckpoint>,
     flushed: BTreeMap<TopicPartition, Offset>,
     high_watermark: BTreeMap<TopicPartition, Offset>,
     log_start: BTreeMap<TopicPartition, Offset>,
     compacted: BTreeMap<TopicPartition, Offset>,
 }
 
-impl<'a> Remembered<'a> {
+impl<'a> StoredCheckpoints<'a> {
     pub(super) fn read(disk: &'a Arc<dyn Disk>, logs_dir: &'a Path) -> Self {
         let read = |file| {
             checkpoint::read_offsets(disk, logs_dir, file).unwrap_or_else(|error| {
@@ -36,7 +36,7 @@ impl<'a> Remembered<'a> {
         Self {
             disk: &**disk,
             logs_dir,
-            checked: Checked::read(&**disk, logs_dir),
+            checked: ReplicaCheckpoint::read(&**disk, logs_dir),
             flushed: read(RECOVERY_POINT),
             high_watermark: read(HIGH_WATERMARK),
             log_start: read(LOG_START),
@@ -49,13 +49,13 @@ impl<'a> Remembered<'a> {
         self.checked.as_ref().map(|checked| checked.broker_epoch)
     }
 
-    pub(super) fn of(&self, name: &TopicPartition) -> Known {
-        let text = Known {
+    pub(super) fn of(&self, name: &TopicPartition) -> CheckpointRow {
+        let text = CheckpointRow {
             flushed: self.flushed.get(name).copied(),
             high_watermark: self.high_watermark.get(name).copied(),
             log_start: self.plausible_log_start(name),
             compacted: self.compacted.get(name).copied(),
-            ..Known::default()
+            ..CheckpointRow::default()
         };
         if Mutant::CheckpointsTrusted.is_active() {
             return text;
@@ -66,13 +66,13 @@ impl<'a> Remembered<'a> {
             return checked.rows.get(name).copied().unwrap_or_default();
         }
         let lower = text.flushed.into_iter().chain(text.high_watermark).min();
-        Known {
+        CheckpointRow {
             flushed: text.flushed.and(lower),
             high_watermark: text.high_watermark.and(lower),
             log_start: text.log_start.and_then(|start| self.confirm_log_start(name, start)),
             // Nothing confirms the cleaner's offset, and one that is too high drops tombstones
             // before the records that they delete. The log is compacted again from its start.
-            ..Known::default()
+            ..CheckpointRow::default()
         }
     }
 

@@ -6,7 +6,7 @@
 //!
 //! The throttle of `purlin partition reassign` is a further limit, and changes no other rate.
 
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, NodeId, PartitionIndex, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::configs::{ConfigResource, StaticConfigs};
 use purlin_replication::partition::fetcher::ListedReplicas;
@@ -56,16 +56,16 @@ impl Throttles {
             (Some(&statics.0), RateOrigin::NodeSettings),
         ];
         let given = |(configs, origin)| Some(rate(RATE.given(&Only(configs))?, origin));
-        let set = candidates.into_iter().find_map(given).unwrap_or(default);
+        let configured = candidates.into_iter().find_map(given).unwrap_or(default);
         let rebalance =
             image.state().rebalancing().throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
         let moves = throttled_moves(image, node);
         let Some(partitions) = listed_partitions(image, node) else {
-            return Self { general: rebalance.unwrap_or(set), listed: None, moves };
+            return Self { general: rebalance.unwrap_or(configured), listed: None, moves };
         };
-        let CopyRate { bytes_per_second, origin } = rebalance.map_or(set, |own| own.min(set));
+        let CopyRate { bytes_per_second, origin } = rebalance.map_or(configured, |rebalance_rate| rebalance_rate.min(configured));
         // A list must not slow the other replicas, where the rate was raised above the default.
-        let general = rebalance.unwrap_or(default.max(set));
+        let general = rebalance.unwrap_or(default.max(configured));
         Self {
             general,
             listed: Some((ListedReplicas { bytes_per_second, partitions }, origin)),
@@ -76,12 +76,12 @@ impl Throttles {
     /// The lowest rate that applies to a replica.
     pub(crate) fn rate(&self, topic: TopicId, index: PartitionIndex) -> CopyRate {
         let shared = match &self.listed {
-            Some((listed, origin)) if listed.contains((topic, index)) => {
+            Some((listed, origin)) if listed.contains(PartitionId::new(topic, index)) => {
                 CopyRate { bytes_per_second: listed.bytes_per_second, origin: *origin }
             }
             _ => self.general,
         };
-        let moves = self.moves.iter().filter(|replicas| replicas.contains((topic, index)));
+        let moves = self.moves.iter().filter(|replicas| replicas.contains(PartitionId::new(topic, index)));
         moves
             .map(|replicas| CopyRate {
                 bytes_per_second: replicas.bytes_per_second,
@@ -113,22 +113,22 @@ fn listed_partitions(
     image: &Image,
     node: NodeId,
 ) -> Option<BTreeSet<(TopicId, Option<PartitionIndex>)>> {
-    let mut found = None;
+    let mut partitions = None;
     for topic in image.topics() {
         let configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
         let lists =
             [FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS];
         for entry in lists.iter().filter_map(|list| list.given(&configs)).flatten() {
-            let own = found.get_or_insert_with(BTreeSet::new);
+            let listed = partitions.get_or_insert_with(BTreeSet::new);
             match entry.split_once(':') {
                 // The only valid entry without a colon is `*`.
-                None => own.extend([(topic.id, None)]),
+                None => listed.extend([(topic.id, None)]),
                 Some((index, broker)) if broker.parse() == Ok(node.0) => {
-                    own.extend(index.parse().map(|index| (topic.id, Some(PartitionIndex(index)))));
+                    listed.extend(index.parse().map(|index| (topic.id, Some(PartitionIndex(index)))));
                 }
                 Some(_) => {}
             }
         }
     }
-    found
+    partitions
 }

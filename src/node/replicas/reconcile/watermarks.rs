@@ -8,7 +8,7 @@ use super::{Fetchers, Reconciler};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use purlin_replication::partition::Watermark;
 use purlin_storage::read_small;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const FILE: &str = "high-watermarks";
 const ROW_BYTES: usize = 36;
 const CHECKED_BYTES: usize = ROW_BYTES - 4;
 
-type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
+type Watermarks = BTreeMap<PartitionId, Watermark>;
 
 /// Keeps the file current, looking only at the partitions that are active.
 #[derive(Debug, Default)]
@@ -40,16 +40,16 @@ impl WatermarkFile {
         let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
-            let partition_id = (partition.topic_id(), partition.topic_partition().partition);
+            let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
             let current = partition.checkpoints().watermark();
-            let known = match current {
+            let previous = match current {
                 Some(watermark) => rows.insert(partition_id, watermark),
                 None => rows.remove(&partition_id),
             };
-            self.is_outdated |= known != current;
+            self.is_outdated |= previous != current;
         }
         self.is_outdated.then(|| {
-            rows.retain(|(topic_id, index), _| node.table.by_id(*topic_id, *index).is_some());
+            rows.retain(|id, _| node.table.by_id(id.topic_id, id.partition).is_some());
             encode(rows)
         })
     }
@@ -77,7 +77,7 @@ pub(super) fn read(disk: &dyn Disk, logs_dir: &Path) -> Watermarks {
 
 fn encode(rows: &Watermarks) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(rows.len() * ROW_BYTES);
-    for ((topic, partition), watermark) in rows {
+    for (PartitionId { topic_id: topic, partition }, watermark) in rows {
         bytes.put_slice(&topic.0);
         bytes.put_i32_le(partition.0);
         bytes.put_i64_le(watermark.offset.0);
@@ -90,7 +90,7 @@ fn encode(rows: &Watermarks) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Watermarks {
     let rows = bytes.as_chunks::<ROW_BYTES>().0.iter().filter_map(|row| {
         let (topic, mut rest) = row.split_first_chunk::<16>()?;
-        let partition_id = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
+        let partition_id = PartitionId::new(TopicId(*topic), PartitionIndex(rest.get_i32_le()));
         let offset = Offset(rest.get_i64_le());
         let epoch = LeaderEpoch(rest.get_i32_le());
         let is_intact = rest.get_u32_le() == crc32c::crc32c(&row[..CHECKED_BYTES]);
@@ -107,7 +107,7 @@ mod tests {
     fn a_flipped_bit_or_a_truncation_loses_only_its_own_row() {
         let row = |n: u8| {
             let watermark = Watermark { offset: Offset(i64::from(n)), epoch: LeaderEpoch(3) };
-            ((TopicId([n; 16]), PartitionIndex(2)), watermark)
+            (PartitionId::new(TopicId([n; 16]), PartitionIndex(2)), watermark)
         };
         let rows = Watermarks::from([row(1), row(9)]);
         let bytes = encode(&rows);
