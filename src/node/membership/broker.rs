@@ -19,15 +19,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
 /// The timeout of one attempt to register. Refusals by other nodes are checked between attempts.
-const ATTEMPT: Duration = Duration::from_secs(3);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest heartbeat timeout. It leaves time for a long round trip, and for the controller to
 /// confirm its own leadership.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(800);
 /// The pause between two attempts to register.
-const PAUSE: Duration = Duration::from_millis(100);
+const REGISTER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long refusals by other nodes are retried before they count as final. A process that was just
 /// killed keeps its node id until its connections are found dead.
-const REFUSED_MAX: Duration = Duration::from_secs(5);
+const REFUSAL_RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// This node's status according to the controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,37 +37,37 @@ pub(crate) struct RegistrationStatus {
     /// Whether this node may stop: it leads nothing that others could lead.
     pub(crate) may_stop: bool,
     /// Why this node must end: it was removed, or another process has its id.
-    pub(crate) gone: Option<Gone>,
+    pub(crate) exit_reason: Option<ExitReason>,
 }
 
 /// Why this node must end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Gone {
+pub(crate) enum ExitReason {
     /// The cluster has removed this node.
     Removed(String),
     /// The cluster refuses this directory permanently, although it has not removed the node.
-    ForGood(String),
+    Permanent(String),
     /// The cluster refuses this process, but may accept a later start.
-    ForNow(String),
+    Temporary(String),
 }
 
-impl From<Error> for Gone {
+impl From<Error> for ExitReason {
     fn from(error: Error) -> Self {
         match error {
             Error::Removed(reason) => Self::Removed(reason),
-            Error::NotAMember(reason) => Self::ForGood(reason),
-            Error::NotRegistered(reason) => Self::ForNow(reason),
-            other => Self::ForNow(other.to_string()),
+            Error::NotAMember(reason) => Self::Permanent(reason),
+            Error::NotRegistered(reason) => Self::Temporary(reason),
+            other => Self::Temporary(other.to_string()),
         }
     }
 }
 
-impl From<Gone> for Error {
-    fn from(gone: Gone) -> Self {
-        match gone {
-            Gone::Removed(reason) => Self::Removed(reason),
-            Gone::ForGood(reason) => Self::NotAMember(reason),
-            Gone::ForNow(reason) => Self::NotRegistered(reason),
+impl From<ExitReason> for Error {
+    fn from(exit_reason: ExitReason) -> Self {
+        match exit_reason {
+            ExitReason::Removed(reason) => Self::Removed(reason),
+            ExitReason::Permanent(reason) => Self::NotAMember(reason),
+            ExitReason::Temporary(reason) => Self::NotRegistered(reason),
         }
     }
 }
@@ -87,7 +87,7 @@ pub(crate) struct Broker {
     ready: AtomicBool,
     disk_healthy: AtomicBool,
     leaving: AtomicBool,
-    soon: Notify,
+    heartbeat_now: Notify,
     status: watch::Sender<RegistrationStatus>,
 }
 
@@ -109,7 +109,7 @@ impl Broker {
             ready: AtomicBool::new(false),
             disk_healthy: AtomicBool::new(true),
             leaving: AtomicBool::new(false),
-            soon: Notify::new(),
+            heartbeat_now: Notify::new(),
             status: watch::Sender::new(RegistrationStatus::default()),
         }
     }
@@ -135,10 +135,10 @@ impl Broker {
     }
 
     /// Records that this node must end. The first reason is kept.
-    pub(crate) fn gone(&self, why: Gone) {
+    pub(crate) fn require_exit(&self, reason: ExitReason) {
         self.status.send_if_modified(|status| {
-            let first = status.gone.is_none();
-            status.gone.get_or_insert(why);
+            let first = status.exit_reason.is_none();
+            status.exit_reason.get_or_insert(reason);
             first
         });
     }
@@ -151,12 +151,12 @@ impl Broker {
         loop {
             let command = RegisterBroker { now: self.clock.now(), ..self.registration.clone() };
             let registering = self.metadata.register(command);
-            let response = tokio::time::timeout(ATTEMPT, registering).await;
-            let late = || purlin_metadata::Error::Timeout(ATTEMPT.as_millis() as u64);
+            let response = tokio::time::timeout(REGISTER_TIMEOUT, registering).await;
+            let timed_out = || purlin_metadata::Error::Timeout(REGISTER_TIMEOUT.as_millis() as u64);
             if matches!(response, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
-            match response.unwrap_or_else(|_| Err(late())) {
+            match response.unwrap_or_else(|_| Err(timed_out())) {
                 Ok(Ok(epoch)) => {
                     self.epoch.store(epoch.0, Ordering::Release);
                     return Ok(epoch);
@@ -167,8 +167,8 @@ impl Broker {
                         self.peers.note_duplicate(&refusal.message);
                     }
                     // The process before this one may only just have died.
-                    let may_pass = is_duplicate && begun.elapsed() < REFUSED_MAX;
-                    if !may_pass {
+                    let is_transient = is_duplicate && begun.elapsed() < REFUSAL_RETRY_MAX;
+                    if !is_transient {
                         return Err(match refusal.kind {
                             RefusalKind::BrokerNotRegistered if refusal.is_removal() => {
                                 Error::Removed(refusal.message)
@@ -187,11 +187,11 @@ impl Broker {
                 }
                 Err(error) => last = error.to_string(),
             }
-            if let Some(gone) = self.status.borrow().gone.clone() {
-                return Err(gone.into());
+            if let Some(exit_reason) = self.status.borrow().exit_reason.clone() {
+                return Err(exit_reason.into());
             }
             if let Some(refusal) = self.peers.refusal()
-                && begun.elapsed() >= REFUSED_MAX
+                && begun.elapsed() >= REFUSAL_RETRY_MAX
             {
                 return Err(refusal.into());
             }
@@ -206,7 +206,7 @@ impl Broker {
                     "waiting for the metadata quorum"
                 );
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(REGISTER_RETRY_PAUSE).await;
         }
     }
 
@@ -221,27 +221,27 @@ impl Broker {
     /// Makes heartbeats report that this node has opened its partitions and can serve.
     pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
-        self.soon.notify_one();
+        self.heartbeat_now.notify_one();
     }
 
     /// Reports the condition of the disk. The controller demotes a broker with a bad one.
     pub(crate) fn set_disk_healthy(&self, healthy: bool) {
         self.disk_healthy.store(healthy, Ordering::Release);
-        self.soon.notify_one();
+        self.heartbeat_now.notify_one();
     }
 
     /// Waits until the controller lets this node lead.
     pub(crate) async fn unfenced(&self) {
         // The sender lives as long as `self`.
-        let _ = self.status().wait_for(|now| now.unfenced).await;
+        let _ = self.status().wait_for(|current| current.unfenced).await;
     }
 
     /// Waits until this node must end, and returns why.
     pub(crate) async fn ended(&self) -> Error {
         let mut status = self.status();
-        let gone = status.wait_for(|now| now.gone.is_some()).await;
-        let unknown = || Gone::ForNow("its heartbeats ended".to_owned());
-        gone.ok().and_then(|now| now.gone.clone()).unwrap_or_else(unknown).into()
+        let exit_reason = status.wait_for(|current| current.exit_reason.is_some()).await;
+        let unknown = || ExitReason::Temporary("its heartbeats ended".to_owned());
+        exit_reason.ok().and_then(|current| current.exit_reason.clone()).unwrap_or_else(unknown).into()
     }
 
     /// Sends heartbeats to the controller, until the shutdown.
@@ -264,7 +264,7 @@ impl Broker {
                         let next = RegistrationStatus {
                             unfenced: !fenced,
                             may_stop,
-                            gone: status.gone.clone(),
+                            exit_reason: status.exit_reason.clone(),
                         };
                         let changed = *status != next;
                         if status.unfenced && fenced {
@@ -279,7 +279,7 @@ impl Broker {
                     tokio::select! {
                         () = shutdown.wait() => return,
                         result = self.register(None) => if let Err(error) = result {
-                            self.gone(error.into());
+                            self.require_exit(error.into());
                         },
                     }
                 }
@@ -288,7 +288,7 @@ impl Broker {
                 Ok(Err(purlin_metadata::Error::Failed(reason))) => tokio::select! {
                     () = shutdown.wait() => return,
                     is_reported = self.metadata.report_divergence() => if is_reported {
-                        self.gone(Gone::ForNow(reason));
+                        self.require_exit(ExitReason::Temporary(reason));
                         return shutdown.wait().await;
                     },
                 },
@@ -298,20 +298,20 @@ impl Broker {
             tokio::select! {
                 () = shutdown.wait() => return,
                 () = pulse::sleep(interval) => {}
-                () = self.soon.notified() => {}
+                () = self.heartbeat_now.notified() => {}
             }
         }
     }
 
     fn heartbeat(&self) -> Heartbeat {
         // A bad disk must not keep the node fenced: it may hold the only copy of a partition.
-        let fit = self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
+        let is_disk_usable = self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
         Heartbeat {
             node_id: self.registration.node_id,
             broker_epoch: self.epoch(),
             incarnation: self.registration.incarnation,
             applied_count: self.metadata.image().applied_count(),
-            ready: fit && self.ready.load(Ordering::Acquire),
+            ready: is_disk_usable && self.ready.load(Ordering::Acquire),
             wants_shutdown: self.leaving.load(Ordering::Acquire),
         }
     }
@@ -319,6 +319,6 @@ impl Broker {
     /// Asks the controller from now on to move away what this node leads.
     pub(crate) fn request_stop(&self) {
         self.leaving.store(true, Ordering::Release);
-        self.soon.notify_one();
+        self.heartbeat_now.notify_one();
     }
 }

@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Follows the metadata until the shutdown.
 pub(crate) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
-    let mut news = metadata.subscribe();
+    let mut updates = metadata.subscribe();
     let mut before = metadata.image();
     loop {
         let next = tokio::select! {
             () = shutdown.wait() => return,
-            next = news.next() => next,
+            next = updates.next() => next,
         };
         let Some((after, delta)) = next else { return };
         Update { node, before: &before, after: &after, counts: BTreeMap::new() }.log(&delta);
@@ -41,11 +41,11 @@ impl Update<'_> {
     fn log(mut self, delta: &Delta) {
         for (id, change) in &delta.topics {
             match (self.before.topic_by_id(*id), self.after.topic_by_id(*id), change) {
-                (None, Some(new), _) if self.admits("topic") => purlin_base::info!(
+                (None, Some(new), _) if self.count_and_should_log("topic") => purlin_base::info!(
                     topic = %new.name, %id, partitions = new.partition_count(),
                     replication_factor = new.replication_factor(), "topic created"
                 ),
-                (Some(old), None, _) if self.admits("topic") => {
+                (Some(old), None, _) if self.count_and_should_log("topic") => {
                     purlin_base::info!(topic = %old.name, %id, "topic deleted");
                 }
                 (Some(old), Some(new), TopicChange::Changed(indexes)) => {
@@ -67,7 +67,7 @@ impl Update<'_> {
     }
 
     /// Counts a change, and says whether it gets a line of its own.
-    fn admits(&mut self, kind: &'static str) -> bool {
+    fn count_and_should_log(&mut self, kind: &'static str) -> bool {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
         *count <= LOGGED_CHANGES_MAX
@@ -76,7 +76,7 @@ impl Update<'_> {
     fn topic(&mut self, old: &Topic, new: &Topic, indexes: &BTreeSet<PartitionIndex>) {
         let from = old.partition_count();
         let to = new.partition_count();
-        if from != to && self.admits("topic") {
+        if from != to && self.count_and_should_log("topic") {
             purlin_base::info!(topic = %new.name, from, to, "partitions added");
         }
         for index in indexes {
@@ -91,7 +91,7 @@ impl Update<'_> {
         if !is_replica && self.after.controller() != Some(self.node) {
             return;
         }
-        if old.leader != new.leader && self.admits("leader") {
+        if old.leader != new.leader && self.count_and_should_log("leader") {
             let from = list(old.leader.as_slice());
             let to = list(new.leader.as_slice());
             let epoch = new.leader_epoch.0;
@@ -103,10 +103,10 @@ impl Update<'_> {
                 purlin_base::info!(partition, %from, %to, epoch, "leader changed");
             }
         }
-        if old.isr != new.isr && self.admits("isr") {
+        if old.isr != new.isr && self.count_and_should_log("isr") {
             purlin_base::info!(partition, from = %list(&old.isr), to = %list(&new.isr), "ISR changed");
         }
-        if old.replicas != new.replicas && self.admits("replicas") {
+        if old.replicas != new.replicas && self.count_and_should_log("replicas") {
             let from = list(&old.replicas);
             let to = list(&new.replicas);
             purlin_base::info!(partition, %from, %to, "replicas changed");
@@ -125,7 +125,7 @@ impl Update<'_> {
             let [from, to] = [old, new].map(|map| map.and_then(|map| map.get(key)));
             // Every new node publishes its defaults, which nobody has changed.
             let is_first = from.is_none() && key == PUBLISHED_DEFAULTS.name;
-            if from != to && !is_first && self.admits("config") {
+            if from != to && !is_first && self.count_and_should_log("config") {
                 let [from, to] = [from, to].map(|value| match value {
                     None => "(default)",
                     Some(_) if is_secret(key) => "(hidden)",
@@ -145,7 +145,7 @@ impl Update<'_> {
 
 /// A suffix counts too, because of `listener.name.<name>.<key>`.
 fn is_secret(key: &str) -> bool {
-    listed(BROKER).any(|one| one.kind == ConfigKind::Password && key.ends_with(one.name()))
+    listed(BROKER).any(|setting| setting.kind == ConfigKind::Password && key.ends_with(setting.name()))
 }
 
 fn list(nodes: &[NodeId]) -> String {

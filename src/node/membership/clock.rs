@@ -5,8 +5,9 @@
 //! have jumped too, as when their host has slept, so the readings are unverified until one is taken
 //! again.
 //!
-//! Invariant: with one wrong clock, no stamp is early, and nothing expires early. A node uses the
-//! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
+//! Invariant: with one wrong clock, no timestamp is early, and nothing expires early. A node uses
+//! the time of a majority. Without one, it stamps with the latest clock, and expires by the
+//! earliest.
 
 use super::broker::Broker;
 use crate::limits::audit::CLOCK_CALL_MS;
@@ -75,7 +76,7 @@ pub(crate) struct CheckedClock {
 struct Readings {
     by_node: BTreeMap<NodeId, Reading>,
     /// Whether other nodes exist and are alive. `None` until the metadata has been seen.
-    others: Option<Others>,
+    others: Option<PeerLiveness>,
     /// Since when there are other nodes but no readings.
     empty_at_ms: Option<i64>,
     /// This node's origin at the latest reading.
@@ -91,7 +92,7 @@ struct Reading {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Others {
+enum PeerLiveness {
     None,
     AllFenced,
     Alive,
@@ -103,13 +104,13 @@ fn agree(a_ms: i64, b_ms: i64) -> bool {
 
 impl Readings {
     fn median(&self) -> Option<i64> {
-        let mut origins: Vec<i64> = self.by_node.values().map(|one| one.origin_ms).collect();
+        let mut origins: Vec<i64> = self.by_node.values().map(|reading| reading.origin_ms).collect();
         origins.sort_dyn();
         origins.get(origins.len() / 2).copied()
     }
 
     fn agreeing_with(&self, origin_ms: i64) -> usize {
-        self.by_node.values().filter(|one| agree(one.origin_ms, origin_ms)).count()
+        self.by_node.values().filter(|reading| agree(reading.origin_ms, origin_ms)).count()
     }
 
     /// The origin on which a majority of the cluster agrees without this node's vote.
@@ -118,7 +119,7 @@ impl Readings {
     }
 
     fn extremes(&self) -> Option<[i64; 2]> {
-        let origins = || self.by_node.values().map(|one| one.origin_ms);
+        let origins = || self.by_node.values().map(|reading| reading.origin_ms);
         Some([origins().min()?, origins().max()?])
     }
 
@@ -136,7 +137,7 @@ impl Readings {
 
     /// Checks this node's clock for a jump, and returns whether that has newly made the readings
     /// unverified. A jump to the others' time is a correction, and does not.
-    fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
+    fn detect_jump(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
         let is_unverified =
             self.jump_ms(own_origin_ms).is_some() && self.is_outvoted(own_origin_ms);
         let before = self.unverified_since_ms;
@@ -160,13 +161,13 @@ impl Readings {
 
     /// The earliest and the latest origin that can be right.
     fn bounds(&self, own_origin_ms: i64) -> [i64; 2] {
-        let alone = self.vote(own_origin_ms);
+        let if_jumped_alone = self.vote(own_origin_ms);
         let Some(jump_ms) = self.unverified_since_ms.and(self.jump_ms(own_origin_ms)) else {
-            return alone;
+            return if_jumped_alone;
         };
-        let together =
+        let if_all_jumped =
             self.vote(self.own_origin_ms).map(|origin_ms| origin_ms.saturating_add(jump_ms));
-        [alone[0].min(together[0]), alone[1].max(together[1])]
+        [if_jumped_alone[0].min(if_all_jumped[0]), if_jumped_alone[1].max(if_all_jumped[1])]
     }
 
     /// As [`Self::bounds`], if the other clocks are still as they were read.
@@ -191,9 +192,9 @@ impl Readings {
         let unread_at_ms = self.unverified_since_ms.or(self.empty_at_ms);
         let is_overdue = unread_at_ms.is_some_and(|since| at_ms - since >= CLOCK_ALONE_MS);
         match self.others {
-            Some(Others::None) => ClockStatus::Trusted,
-            Some(Others::AllFenced) if is_overdue => ClockStatus::Trusted,
-            Some(Others::Alive) if is_overdue => ClockStatus::Unverified,
+            Some(PeerLiveness::None) => ClockStatus::Trusted,
+            Some(PeerLiveness::AllFenced) if is_overdue => ClockStatus::Trusted,
+            Some(PeerLiveness::Alive) if is_overdue => ClockStatus::Unverified,
             _ => ClockStatus::Pending,
         }
     }
@@ -217,23 +218,23 @@ impl CheckedClock {
         let _ = self.is_compared.subscribe().wait_for(|is_compared| *is_compared).await;
     }
 
-    /// The earliest and the latest time that it can be, by the readings so far.
+    /// The earliest and the latest possible current time, according to the readings.
     fn bounds(&self) -> [TimestampMs; 2] {
         let own = self.own.now();
         let elapsed_ms = self.own.elapsed_ms();
         let origin_ms = own.0.saturating_sub(elapsed_ms);
-        if self.is_undisputed(origin_ms) {
+        if self.agrees_with_all(origin_ms) {
             return [own; 2];
         }
-        let (readings, _) = self.followed();
+        let (readings, _) = self.lock_and_detect_jump();
         readings
             .bounds(origin_ms)
             .map(|origin_ms| TimestampMs(origin_ms.saturating_add(elapsed_ms)))
     }
 
-    fn is_undisputed(&self, own_origin_ms: i64) -> bool {
-        let mut extremes = self.extremes_ms.iter().map(|one| one.load(Ordering::Relaxed));
-        extremes.all(|one| one == NO_ORIGIN || agree(one, own_origin_ms))
+    fn agrees_with_all(&self, own_origin_ms: i64) -> bool {
+        let mut extremes = self.extremes_ms.iter().map(|extreme| extreme.load(Ordering::Relaxed));
+        extremes.all(|extreme| extreme == NO_ORIGIN || agree(extreme, own_origin_ms))
             || Mutant::WrongClockExpires.is_active()
     }
 
@@ -242,17 +243,17 @@ impl CheckedClock {
     }
 
     /// Locks the readings after checking for a jump, and returns them with this node's origin.
-    fn followed(&self) -> (MutexGuard<'_, Readings>, i64) {
+    fn lock_and_detect_jump(&self) -> (MutexGuard<'_, Readings>, i64) {
         let mut readings = self.readings.lock();
         let origin_ms = self.own_origin_ms();
-        if readings.follow(origin_ms, self.own.monotonic_ms()) {
+        if readings.detect_jump(origin_ms, self.own.monotonic_ms()) {
             self.jumped.notify_one();
         }
         (readings, origin_ms)
     }
 
     fn is_known(&self) -> bool {
-        let (readings, origin_ms) = self.followed();
+        let (readings, origin_ms) = self.lock_and_detect_jump();
         let is_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
             ClockStatus::Trusted | ClockStatus::Wrong { .. } => true,
             // Readings that are unverified still bound the time.
@@ -268,7 +269,7 @@ impl CheckedClock {
     }
 
     pub(crate) fn status(&self) -> ClockStatus {
-        let (readings, origin_ms) = self.followed();
+        let (readings, origin_ms) = self.lock_and_detect_jump();
         readings.status(origin_ms, self.own.monotonic_ms())
     }
 
@@ -283,17 +284,17 @@ impl CheckedClock {
         let mut readings = self.readings.lock();
         readings
             .by_node
-            .retain(|id, one| others.contains(id) && age_ms(one) < CLOCK_READING_MS_MAX);
+            .retain(|id, entry| others.contains(id) && age_ms(entry) < CLOCK_READING_MS_MAX);
         readings.others = Some(match others.iter().any(|id| image.is_alive(*id)) {
-            true => Others::Alive,
-            false if others.is_empty() => Others::None,
-            false => Others::AllFenced,
+            true => PeerLiveness::Alive,
+            false if others.is_empty() => PeerLiveness::None,
+            false => PeerLiveness::AllFenced,
         });
         let is_waiting = readings.by_node.is_empty() && !others.is_empty();
         readings.empty_at_ms = is_waiting.then_some(readings.empty_at_ms.unwrap_or(at_ms));
-        self.note_agreement(&readings);
+        self.publish_extremes(&readings);
         let is_settled = is_trusted && readings.jump_ms(self.own_origin_ms()).is_none();
-        let is_fresh = |one: &Reading| is_settled && age_ms(one) < CLOCK_REFRESH_MS;
+        let is_fresh = |entry: &Reading| is_settled && age_ms(entry) < CLOCK_REFRESH_MS;
         others.retain(|id| !readings.by_node.get(id).is_some_and(is_fresh));
         others
     }
@@ -305,10 +306,10 @@ impl CheckedClock {
         let reading = Reading { origin_ms: time.0.saturating_sub(read_ms), taken_at_ms };
         let mut readings = self.readings.lock();
         readings.insert(node, reading, self.own_origin_ms());
-        self.note_agreement(&readings);
+        self.publish_extremes(&readings);
     }
 
-    fn note_agreement(&self, readings: &Readings) {
+    fn publish_extremes(&self, readings: &Readings) {
         let extremes = readings.extremes().unwrap_or([NO_ORIGIN; 2]);
         for (slot, origin_ms) in self.extremes_ms.iter().zip(extremes) {
             slot.store(origin_ms, Ordering::Relaxed);
@@ -317,8 +318,8 @@ impl CheckedClock {
 }
 
 impl Clock for CheckedClock {
-    /// The latest time that it can be. An early timestamp would look old to the next leader, while
-    /// a late one only keeps data longer.
+    /// The latest possible current time. An early timestamp would look old to the next leader,
+    /// while a late one only keeps data longer.
     fn now(&self) -> TimestampMs {
         self.bounds()[1]
     }
@@ -332,10 +333,10 @@ impl Clock for CheckedClock {
     }
 
     fn is_settling(&self) -> bool {
-        if self.is_undisputed(self.own_origin_ms()) {
+        if self.agrees_with_all(self.own_origin_ms()) {
             return false;
         }
-        let (readings, _) = self.followed();
+        let (readings, _) = self.lock_and_detect_jump();
         readings
             .unverified_since_ms
             .is_some_and(|since| self.own.monotonic_ms().abs_diff(since) < CLOCK_CALL_MS)
@@ -494,7 +495,7 @@ mod tests {
     #[test]
     fn a_jump_that_no_node_confirms_holds_requests_briefly_and_is_reported() {
         let (own, clock) = among(&[0, 0]);
-        clock.readings.lock().others = Some(Others::Alive);
+        clock.readings.lock().others = Some(PeerLiveness::Alive);
         own.jump(DAY_MS);
         assert!(clock.is_settling());
         own.advance(CLOCK_CALL_MS.cast_signed());
@@ -539,8 +540,8 @@ mod tests {
                 Readings { others: Some(others), empty_at_ms: Some(0), ..Readings::default() };
             [0, CLOCK_ALONE_MS].map(|at_ms| readings.status(NOW_MS, at_ms))
         };
-        assert_eq!(statuses(Others::None), [ClockStatus::Trusted; 2]);
-        assert_eq!(statuses(Others::AllFenced), [ClockStatus::Pending, ClockStatus::Trusted]);
-        assert_eq!(statuses(Others::Alive), [ClockStatus::Pending, ClockStatus::Unverified]);
+        assert_eq!(statuses(PeerLiveness::None), [ClockStatus::Trusted; 2]);
+        assert_eq!(statuses(PeerLiveness::AllFenced), [ClockStatus::Pending, ClockStatus::Trusted]);
+        assert_eq!(statuses(PeerLiveness::Alive), [ClockStatus::Pending, ClockStatus::Unverified]);
     }
 }

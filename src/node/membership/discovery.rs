@@ -1,7 +1,7 @@
 //! Finds members that returned at new addresses, and notices a cluster that was recovered without
 //! this node.
 
-use super::broker::{Broker, Gone};
+use super::broker::{Broker, ExitReason};
 use crate::limits::recovery::DISCOVERY_MS;
 use futures::future::{join, join_all};
 use purlin_base::env::pulse;
@@ -17,8 +17,8 @@ pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
     let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
     let searching = async {
         loop {
-            if let Some(gone) = broker.peers.superseded() {
-                broker.gone(gone);
+            if let Some(exit_reason) = broker.peers.superseded() {
+                broker.require_exit(exit_reason);
             }
             let unfenced = broker.status().borrow().unfenced;
             if !unfenced || broker.metadata.is_isolated() {
@@ -34,19 +34,19 @@ pub(crate) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
 }
 
 async fn query(broker: &Broker, seed: &str) {
-    let Ok(found) = broker.peers.identify(seed).await else { return };
+    let Ok(identity) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();
-    if found.cluster_id == ours {
-        broker.metadata.found_at(found.node_id, seed);
-    } else if let Some(gone) = superseded(seed, found.cluster_id, ours) {
-        broker.gone(gone);
+    if identity.cluster_id == ours {
+        broker.metadata.found_at(identity.node_id, seed);
+    } else if let Some(exit_reason) = superseded(seed, identity.cluster_id, ours) {
+        broker.require_exit(exit_reason);
     }
 }
 
 /// Why this node must stop, if the cluster at `address` is a later generation of its own.
-pub(crate) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<Gone> {
+pub(crate) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<ExitReason> {
     theirs.supersedes(ours).then(|| {
-        Gone::ForGood(format!(
+        ExitReason::Permanent(format!(
             "the cluster was recovered as {theirs}, and this node belongs to the previous \
              generation. If it was kept as a survivor, run `purlin node recover --data-dir DIR \
              --seed {address}`; otherwise join with an empty directory"

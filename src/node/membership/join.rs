@@ -85,11 +85,11 @@ pub(crate) struct Joiner<'a> {
 enum JoinAttempt {
     Admitted(Admitted),
     /// Asking again, there or elsewhere, may help.
-    NotNow(String),
+    Retry(String),
     /// The id that it asked for belongs to another directory.
-    Taken(Error),
+    IdTaken(Error),
     /// The refusal is permanent.
-    Never(Error),
+    Refused(Error),
 }
 
 /// Asks the seeds repeatedly until the cluster admits the directory or the time is up, and stores
@@ -100,8 +100,8 @@ pub(crate) async fn request_admission(
     joiner: &Joiner<'_>,
 ) -> Result<HostPort, Error> {
     let joining = dir.joining().expect("invariant: only a joining node asks to be let in").clone();
-    let known = dir.has_identity().then(|| dir.identity().clone());
-    let wanted = known.as_ref().map(|known| known.node_id).or(joiner.wanted);
+    let own_identity = dir.has_identity().then(|| dir.identity().clone());
+    let wanted = own_identity.as_ref().map(|own_identity| own_identity.node_id).or(joiner.wanted);
     let mut admission = Admission {
         directory: joining.directory_id,
         wanted: wanted.or(joiner.preferred),
@@ -110,28 +110,28 @@ pub(crate) async fn request_admission(
     let begun = Instant::now();
     let mut tried: BTreeMap<String, String> = BTreeMap::new();
     loop {
-        let mut foreign = None;
+        let mut other_cluster_error = None;
         let mut has_own_seed = false;
         for seed in &joining.seeds {
             // This waits as long as an admission, so a seed that starts meanwhile is checked too.
-            let found = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
+            let identified = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
             // A directory that was admitted before is checked after the admission instead, which
             // has the right advice for it. With TLS, a seed of an older release may look
             // unreachable, so it is checked all the same.
-            let is_down = matches!(found, Err(purlin_rpc::Error::Unreachable { .. }))
+            let is_down = matches!(identified, Err(purlin_rpc::Error::Unreachable { .. }))
                 && joiner.trust.is_none();
-            if known.is_none() && !is_down {
+            if own_identity.is_none() && !is_down {
                 joiner.guest.check_seed_once(seed).await?;
             }
-            match (found, &known) {
+            match (identified, &own_identity) {
                 // An admission would change the address that another cluster has for this directory.
-                (Ok(found), Some(known)) if found.cluster_id != known.cluster_id => {
-                    foreign = Some(other_cluster(dir, seed, found.cluster_id));
+                (Ok(identified), Some(own_identity)) if identified.cluster_id != own_identity.cluster_id => {
+                    other_cluster_error = Some(other_cluster(dir, seed, identified.cluster_id));
                     continue;
                 }
                 (Ok(_), _) => has_own_seed = true,
                 (Err(error @ purlin_rpc::Error::Unreachable { .. }), _) => {
-                    note_delay(&mut tried, seed, &error.to_string());
+                    record_delay(&mut tried, seed, &error.to_string());
                     continue;
                 }
                 // The admission request below fails in the same way, and its error has the advice.
@@ -140,7 +140,7 @@ pub(crate) async fn request_admission(
             match send_request(seed, joiner, &admission).await {
                 JoinAttempt::Admitted(admitted) => {
                     // An interrupted join belongs to one cluster, and this seed to another.
-                    if known.as_ref().is_some_and(|known| known.cluster_id != admitted.cluster_id) {
+                    if own_identity.as_ref().is_some_and(|own_identity| own_identity.cluster_id != admitted.cluster_id) {
                         return Err(other_cluster(dir, seed, admitted.cluster_id));
                     }
                     dir.admitted(admitted.node_id, admitted.cluster_id)?;
@@ -150,17 +150,17 @@ pub(crate) async fn request_admission(
                     );
                     return Ok(seed.clone());
                 }
-                JoinAttempt::NotNow(reason) => note_delay(&mut tried, seed, &reason),
-                JoinAttempt::Taken(_) if admission.wanted != wanted => {
+                JoinAttempt::Retry(reason) => record_delay(&mut tried, seed, &reason),
+                JoinAttempt::IdTaken(_) if admission.wanted != wanted => {
                     purlin_base::warn!(
                         "the node id of Kafka's variables was in use; joining under a new one"
                     );
                     admission.wanted = None;
                 }
-                JoinAttempt::Taken(error) | JoinAttempt::Never(error) => return Err(error),
+                JoinAttempt::IdTaken(error) | JoinAttempt::Refused(error) => return Err(error),
             }
         }
-        if let Some(error) = foreign.filter(|_| !has_own_seed) {
+        if let Some(error) = other_cluster_error.filter(|_| !has_own_seed) {
             return Err(error);
         }
         if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
@@ -171,7 +171,7 @@ pub(crate) async fn request_admission(
 }
 
 /// Keeps the seed's latest reason, and logs its first.
-fn note_delay(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
+fn record_delay(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
     if tried.insert(seed.to_string(), reason.to_owned()).is_none() {
         purlin_base::info!(%seed, reason, "the seed does not let this node in yet");
     }
@@ -214,30 +214,30 @@ async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admissio
     let (_, payload) = match response {
         Ok(response) => response,
         Err(error @ purlin_rpc::Error::NotANode { .. }) => {
-            return JoinAttempt::Never(Error::BadSeed(error.to_string()));
+            return JoinAttempt::Refused(Error::BadSeed(error.to_string()));
         }
         Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
-            return JoinAttempt::Never(other_protocol(&error, ours_is_older));
+            return JoinAttempt::Refused(other_protocol(&error, ours_is_older));
         }
         // The response's version is newer than what this release knows.
         Err(error @ purlin_rpc::Error::Version { .. }) => {
-            return JoinAttempt::Never(other_protocol(&error, true));
+            return JoinAttempt::Refused(other_protocol(&error, true));
         }
         Err(
             purlin_rpc::Error::Refused { reason, .. } | purlin_rpc::Error::Removed { reason, .. },
         ) => {
-            return JoinAttempt::Never(Error::NotAdmitted { seed: address, reason });
+            return JoinAttempt::Refused(Error::NotAdmitted { seed: address, reason });
         }
-        Err(error) => return JoinAttempt::NotNow(error.to_string()),
+        Err(error) => return JoinAttempt::Retry(error.to_string()),
     };
     match purlin_metadata::admission_response(&payload) {
         Ok(Ok(admitted)) => JoinAttempt::Admitted(admitted),
         Ok(Err(refusal)) => {
             let is_taken = refusal.kind == RefusalKind::DuplicateBroker;
             let error = Error::NotAdmitted { seed: address, reason: refusal.message };
-            if is_taken { JoinAttempt::Taken(error) } else { JoinAttempt::Never(error) }
+            if is_taken { JoinAttempt::IdTaken(error) } else { JoinAttempt::Refused(error) }
         }
-        Err(error) => JoinAttempt::NotNow(error.to_string()),
+        Err(error) => JoinAttempt::Retry(error.to_string()),
     }
 }
 

@@ -24,15 +24,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// How long a barred process responds to probes before it exits. Copies of other nodes that start at
-/// about the same time can then see it, which matters if their own originals are down.
+/// How long a process that is barred from starting responds to probes before it exits. Copies of
+/// other nodes that start at about the same time can then see it, which matters if their own
+/// originals are down.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// How long a node waits for a response at its own advertised address, which it may be unable to reach.
 const OWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// The process that wants to start.
-pub(crate) struct Applicant {
+pub(crate) struct StartingProcess {
     pub(crate) incarnation: IncarnationId,
     /// The rpc address that it advertises.
     pub(crate) address: String,
@@ -57,7 +58,7 @@ impl Ownership {
     pub(crate) async fn check(
         dir: &DataDir,
         disk: Arc<dyn Disk>,
-        applicant: Applicant,
+        applicant: StartingProcess,
         listener: &TcpListener,
     ) -> Result<Self, Error> {
         let root = dir.root().to_owned();
@@ -80,7 +81,7 @@ impl Ownership {
         if dir.joining().is_some() {
             return Ok(this);
         }
-        let bar = address::read_start_ban(&*this.disk, &this.root)
+        let start_ban = address::read_start_ban(&*this.disk, &this.root)
             .map_err(|error| Error::DirNotUsable { dir: this.root.clone(), error })?;
         let mut stored = address::read(&*this.disk, &this.root);
         let mut members = BTreeMap::new();
@@ -88,14 +89,14 @@ impl Ownership {
             members = stored_members(dir, Arc::clone(&this.disk)).await;
             stored = stored.or_else(|| members.get(&own.node_id).cloned());
         }
-        let own_former = stored.clone().filter(|stored| !stored.is_empty());
-        let peers = members.into_values().chain(own_former).collect();
-        this.record = AddressRecord::new(stored, bar.is_some());
+        let former_address = stored.clone().filter(|stored| !stored.is_empty());
+        let peers = members.into_values().chain(former_address).collect();
+        this.record = AddressRecord::new(stored, start_ban.is_some());
         let trust = applicant.trust.clone();
         let search = match this.record.start_at(&this.address) {
             Start::Proceed => return Ok(this),
             Start::Check => Ok(Search::new(&own, applicant.seeds, peers, applicant.trust)),
-            Start::Refuse => Err(this.refusal(&bar.unwrap_or_default())),
+            Start::Refuse => Err(this.refusal(&start_ban.unwrap_or_default())),
         };
         let deciding = async {
             let outcome = match search {
@@ -125,11 +126,11 @@ impl Ownership {
         listener: &TcpListener,
     ) -> Result<(), Error> {
         let querying = purlin_rpc::who_responds(&self.address, trust.map(|trust| &**trust));
-        let found = tokio::select! {
-            found = tokio::time::timeout(OWN_ADDRESS_WAIT, querying) => found.ok().flatten(),
+        let responder = tokio::select! {
+            responder = tokio::time::timeout(OWN_ADDRESS_WAIT, querying) => responder.ok().flatten(),
             () = purlin_rpc::respond_while_starting(listener, own, trust) => None,
         };
-        let Some(other) = found.filter(|found| found.incarnation != own.incarnation) else {
+        let Some(other) = responder.filter(|responder| responder.incarnation != own.incarnation) else {
             return Ok(());
         };
         if own.cluster_id.is_separated_from(other.cluster_id) {
@@ -142,7 +143,7 @@ impl Ownership {
         if (other.cluster_id, other.node_id) != (own.cluster_id, own.node_id) {
             return Ok(());
         }
-        // Without a stored address, the bar holds wherever the directory starts.
+        // Without a stored address, the start ban holds wherever the directory starts.
         self.record = AddressRecord::new(Some(String::new()), false);
         Err(self.ban_start(&format!("node {} also ran at {}", own.node_id, self.address)))
     }
@@ -224,8 +225,8 @@ async fn stored_members(dir: &DataDir, disk: Arc<dyn Disk>) -> BTreeMap<NodeId, 
     let state_dir = dir.state_dir();
     let reading = move || Survivor::read(&*disk, &raft_dir, &state_dir, &identity);
     let mut members = BTreeMap::new();
-    if let Some(Ok(found)) = spawn::blocking("stored addresses", reading).await {
-        let known = found.state().nodes().filter(|node| !node.removed && !node.rpc.is_empty());
+    if let Some(Ok(metadata)) = spawn::blocking("stored addresses", reading).await {
+        let known = metadata.state().nodes().filter(|node| !node.removed && !node.rpc.is_empty());
         members.extend(known.map(|node| (node.id, node.rpc.clone())));
     }
     members

@@ -1,7 +1,7 @@
 //! The metadata group's connections to other nodes. Their last errors are kept for messages, and to
 //! detect that other nodes refuse this one.
 
-use super::broker::Gone;
+use super::broker::ExitReason;
 use super::discovery;
 use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;
@@ -18,7 +18,7 @@ use tokio::sync::{broadcast, watch};
 pub(crate) struct PoolPeers {
     pool: Pool,
     /// The last failure of a call to each node, until a call succeeds.
-    trouble: Arc<Mutex<BTreeMap<NodeId, CallFailure>>>,
+    failures: Arc<Mutex<BTreeMap<NodeId, CallFailure>>>,
     /// The first report of two live processes with one node id.
     duplicate: watch::Sender<Option<String>>,
 }
@@ -28,19 +28,19 @@ pub(crate) struct PoolPeers {
 struct CallFailure {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
-    refused: Option<Gone>,
+    refused: Option<ExitReason>,
     /// Set if the cluster removed this node, or a later generation of it responded.
-    superseded: Option<Gone>,
+    superseded: Option<ExitReason>,
 }
 
 impl PoolPeers {
     pub(crate) fn new(pool: Pool) -> Self {
-        Self { pool, trouble: Default::default(), duplicate: watch::Sender::new(None) }
+        Self { pool, failures: Default::default(), duplicate: watch::Sender::new(None) }
     }
 
     /// Notes that this process was refused because another live one has its id.
     pub(crate) fn note_duplicate(&self, report: &str) {
-        note_first(&self.duplicate, report);
+        keep_first_report(&self.duplicate, report);
     }
 
     /// Shows the first report of two live processes with one node id.
@@ -58,23 +58,23 @@ impl PoolPeers {
 
     /// What other nodes said when they refused this one: that it was removed, or that another
     /// process serves with its id.
-    pub(crate) fn refusal(&self) -> Option<Gone> {
-        let trouble = self.trouble.lock();
-        trouble.values().find_map(|one| one.refused.clone())
+    pub(crate) fn refusal(&self) -> Option<ExitReason> {
+        let failures = self.failures.lock();
+        failures.values().find_map(|failure| failure.refused.clone())
     }
 
     /// Why this node must stop, if the cluster removed it or was recovered without it.
-    pub(crate) fn superseded(&self) -> Option<Gone> {
-        let trouble = self.trouble.lock();
-        trouble.values().find_map(|one| one.superseded.clone())
+    pub(crate) fn superseded(&self) -> Option<ExitReason> {
+        let failures = self.failures.lock();
+        failures.values().find_map(|failure| failure.superseded.clone())
     }
 
     /// Describes the failed calls to each node, for an error message.
     pub(crate) fn tried(&self) -> String {
-        let trouble = self.trouble.lock();
-        let all: Vec<String> =
-            trouble.iter().map(|(node, one)| format!("node {node}: {}", one.text)).collect();
-        all.join("; ")
+        let failures = self.failures.lock();
+        let descriptions: Vec<String> =
+            failures.iter().map(|(node, failure)| format!("node {node}: {}", failure.text)).collect();
+        descriptions.join("; ")
     }
 
     /// Notes how a call ended.
@@ -83,24 +83,24 @@ impl PoolPeers {
         node: NodeId,
         call: BoxFuture<'static, Result<T, purlin_rpc::Error>>,
     ) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
-        let trouble = Arc::clone(&self.trouble);
+        let failures = Arc::clone(&self.failures);
         let duplicate = self.duplicate.clone();
         Box::pin(async move {
             let result = call.await;
             // A panic in another thread cannot leave the map half changed.
-            let mut trouble = trouble.lock();
+            let mut failures = failures.lock();
             match &result {
                 Ok(_) => {
-                    trouble.remove(&node);
+                    failures.remove(&node);
                 }
                 Err(error) => {
                     let text = error.to_string();
                     if purlin_rpc::is_duplicate(error) {
-                        note_first(&duplicate, &text);
+                        keep_first_report(&duplicate, &text);
                     }
                     let refused = match error {
-                        purlin_rpc::Error::Removed { .. } => Some(Gone::Removed(text.clone())),
-                        purlin_rpc::Error::Refused { .. } => Some(Gone::ForNow(text.clone())),
+                        purlin_rpc::Error::Removed { .. } => Some(ExitReason::Removed(text.clone())),
+                        purlin_rpc::Error::Refused { .. } => Some(ExitReason::Temporary(text.clone())),
                         _ => None,
                     };
                     let superseded = match error {
@@ -112,7 +112,7 @@ impl PoolPeers {
                         purlin_rpc::Error::Removed { .. } => refused.clone(),
                         _ => None,
                     };
-                    trouble.insert(node, CallFailure { text, refused, superseded });
+                    failures.insert(node, CallFailure { text, refused, superseded });
                 }
             }
             result
@@ -120,7 +120,7 @@ impl PoolPeers {
     }
 }
 
-fn note_first(reports: &watch::Sender<Option<String>>, report: &str) {
+fn keep_first_report(reports: &watch::Sender<Option<String>>, report: &str) {
     reports.send_modify(|first| {
         first.get_or_insert_with(|| report.to_owned());
     });

@@ -44,9 +44,9 @@ impl Pod {
 
     /// Makes way for a new node if this one ended because it was removed. The pod in which it was
     /// removed is about to go, and must not join again.
-    pub(crate) fn clear_if_removed(&self, end: &Error) {
+    pub(crate) fn clear_if_removed(&self, exit_error: &Error) {
         let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
-        if !matches!(end, Error::Removed(_)) || served_in.as_deref() == Some(self.uid.as_bytes()) {
+        if !matches!(exit_error, Error::Removed(_)) || served_in.as_deref() == Some(self.uid.as_bytes()) {
             return;
         }
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);

@@ -29,7 +29,7 @@ pub(crate) struct Provisioner {
     declared: Option<ConfigMap>,
     topics: Vec<WantedTopic>,
     /// The last logged reason why an attempt failed.
-    obstacle: String,
+    last_failure: String,
 }
 
 impl Provisioner {
@@ -45,17 +45,17 @@ impl Provisioner {
             earlier,
             declared: provisions.cluster_defaults.clone(),
             topics: provisions.topics.clone(),
-            obstacle: String::new(),
+            last_failure: String::new(),
         }
     }
 
     /// Returns whether all is done. A topic may have to wait for further nodes.
     pub(crate) async fn attempt(&mut self, node: &Handles) -> bool {
         let outcome = self.declare(node).await.and(self.create_topics(node).await);
-        let Err(obstacle) = outcome else { return true };
-        if obstacle != self.obstacle {
-            purlin_base::warn!("{obstacle}; trying again");
-            self.obstacle = obstacle;
+        let Err(last_failure) = outcome else { return true };
+        if last_failure != self.last_failure {
+            purlin_base::warn!("{last_failure}; trying again");
+            self.last_failure = last_failure;
         }
         false
     }
@@ -84,7 +84,7 @@ impl Provisioner {
         }
         let image = node.metadata.image();
         for (key, value) in declared {
-            if image.state().configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(key))
+            if image.state().configs(&ConfigResource::BrokerDefault).and_then(|configs| configs.get(key))
                 != Some(value)
             {
                 purlin_base::warn!(
@@ -113,7 +113,7 @@ impl Provisioner {
         let nodes = image.brokers_alive().count();
         let (due, waiting): (Vec<_>, Vec<_>) =
             self.topics.iter().partition(|topic| topic.replicas as usize <= nodes);
-        let mut obstacle = waiting
+        let mut last_failure = waiting
             .first()
             .map(|topic| format!("topic {} waits for {} nodes", topic.name, topic.replicas));
         if !due.is_empty() {
@@ -135,7 +135,7 @@ impl Provisioner {
             for result in results {
                 match result.outcome {
                     Err(refusal) if refusal.kind == RefusalKind::InvalidReplicationFactor => {
-                        obstacle = Some(refusal.message);
+                        last_failure = Some(refusal.message);
                         continue;
                     }
                     Err(refusal) if refusal.kind == RefusalKind::TopicExists => {}
@@ -152,7 +152,7 @@ impl Provisioner {
                 self.topics.retain(|topic| topic.name != result.name);
             }
         }
-        obstacle.map_or(Ok(()), Err)
+        last_failure.map_or(Ok(()), Err)
     }
 }
 

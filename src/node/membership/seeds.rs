@@ -58,7 +58,7 @@ impl SeedCheck {
             return Ok(());
         };
         match find_conflict(broker, seeds).await {
-            Some(found) => Err(Error::NotAdmitted { reason: found.message(), seed: found.seed }),
+            Some(conflict) => Err(Error::NotAdmitted { reason: conflict.message(), seed: conflict.seed }),
             None => Ok(()),
         }
     }
@@ -81,12 +81,12 @@ impl SeedCheck {
         }
     }
 
-    fn record(&self, found: Option<Conflict>) {
-        let mut known = self.conflict.lock();
-        if let Some(new) = found.as_ref().filter(|_| found != *known) {
+    fn record(&self, conflict: Option<Conflict>) {
+        let mut current = self.conflict.lock();
+        if let Some(new) = conflict.as_ref().filter(|_| conflict != *current) {
             purlin_base::warn!("{}", new.message());
         }
-        *known = found;
+        *current = conflict;
     }
 
     pub(crate) fn finding(&self, broker: &Broker) -> Option<Finding> {
@@ -116,7 +116,7 @@ async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
         match broker.peers.identify(&seed).await {
             // Another secure cluster has another CA, but tells its id to anybody.
             Err(_) => purlin_rpc::identify(&seed, None).await,
-            found => found,
+            result => result,
         }
     };
     let within = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);

@@ -4,7 +4,7 @@ use purlin_base::types::version::MetadataVersion;
 
 /// What a node knows at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct VersionFacts {
     /// The version of the state that it has applied.
     pub(super) applied: MetadataVersion,
     /// Whether it leads, and has applied the whole log. `applied` is then the cluster's version.
@@ -41,7 +41,7 @@ pub(super) enum Decision {
     Refuse,
 }
 
-impl Facts {
+impl VersionFacts {
     /// What is known of a node that has not started Raft or asked anybody.
     pub(super) fn of_directory(recorded: MetadataVersion, logged: MetadataVersion) -> Self {
         Self {
@@ -90,15 +90,15 @@ mod tests {
     const PREVIOUS: MetadataVersion = MetadataVersion::PREVIOUS;
     const LATEST: MetadataVersion = MetadataVersion::LATEST;
 
-    fn old(older: OlderNodes) -> Facts {
-        Facts { applied: OLD, older, ..Facts::of_directory(OLD, OLD) }
+    fn old(older: OlderNodes) -> VersionFacts {
+        VersionFacts { applied: OLD, older, ..VersionFacts::of_directory(OLD, OLD) }
     }
 
     #[test]
     fn an_old_cluster_migrates_only_if_no_older_release_runs() {
         for reported in [None, Some(OLD)] {
             for has_whole_log in [false, true] {
-                let decide = |older| Facts { reported, has_whole_log, ..old(older) }.decide();
+                let decide = |older| VersionFacts { reported, has_whole_log, ..old(older) }.decide();
                 assert_eq!(
                     [Absent, BeingQueried, Running].map(decide),
                     [Migrate, QueryAgain, Refuse]
@@ -111,7 +111,7 @@ mod tests {
     fn a_state_that_needs_no_migration_serves_whoever_runs() {
         for applied in [PREVIOUS, LATEST] {
             for older in [Absent, BeingQueried, Running] {
-                assert_eq!(Facts { applied, ..old(older) }.decide(), Serve);
+                assert_eq!(VersionFacts { applied, ..old(older) }.decide(), Serve);
             }
         }
     }
@@ -120,24 +120,24 @@ mod tests {
     fn a_node_that_is_only_behind_catches_up_beside_any_release() {
         for version in [PREVIOUS, LATEST] {
             for older in [Absent, BeingQueried, Running] {
-                assert_eq!(Facts { reported: Some(version), ..old(older) }.decide(), CatchUp);
-                assert_eq!(Facts { recorded: version, ..old(older) }.decide(), CatchUp);
+                assert_eq!(VersionFacts { reported: Some(version), ..old(older) }.decide(), CatchUp);
+                assert_eq!(VersionFacts { recorded: version, ..old(older) }.decide(), CatchUp);
             }
         }
     }
 
     #[test]
     fn an_entry_that_is_not_applied_counts_only_for_a_finalisation_that_nobody_contradicts() {
-        let logged = |logged, older| Facts { logged, ..old(older) };
+        let logged = |logged, older| VersionFacts { logged, ..old(older) };
         assert_eq!(logged(PREVIOUS, Running).decide(), CatchUp);
-        assert_eq!(Facts { reported: Some(OLD), ..logged(PREVIOUS, Running) }.decide(), Refuse);
+        assert_eq!(VersionFacts { reported: Some(OLD), ..logged(PREVIOUS, Running) }.decide(), Refuse);
         assert_eq!(logged(PREVIOUS, Absent).decide(), Migrate);
         assert_eq!(logged(LATEST, Running).decide(), Refuse);
     }
 
     #[test]
     fn the_whole_log_outweighs_other_evidence() {
-        let leader = |older| Facts { has_whole_log: true, recorded: PREVIOUS, ..old(older) };
+        let leader = |older| VersionFacts { has_whole_log: true, recorded: PREVIOUS, ..old(older) };
         assert_eq!(leader(Absent).decide(), Migrate);
         assert_eq!(leader(Running).decide(), Refuse);
     }

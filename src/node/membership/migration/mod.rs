@@ -6,8 +6,8 @@
 //!        └────────────────┴──> exit 2, if an older release runs in a cluster that needs the migration
 //! ```
 //!
-//! `poll` asks the other nodes, `decision` decides, and `waiting` acts. Every step can be repeated,
-//! so the next start continues after a crash.
+//! `peer_poll` asks the other nodes, `decision` decides, and `waiting` acts. Every step can be
+//! repeated, so the next start continues after a crash.
 //!
 //! Invariant: the checks in this file write nothing.
 
@@ -19,7 +19,7 @@ pub(crate) use waiting::Migration;
 
 use crate::Error;
 use crate::data_dir::{self, DataDir};
-use decision::{Decision, Facts};
+use decision::{Decision, VersionFacts};
 use peer_poll::PeerPoll;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::rng;
@@ -64,7 +64,7 @@ pub(crate) async fn check_directory(
     let logged = log.map_or(recorded, |log| log.state().metadata_version());
     let trust = Trust::of_stopped(root, identity.node_id).ok().flatten();
     let mut poll = PeerPoll::new(caller(identity.cluster_id, identity.node_id), trust);
-    poll.settle(&addresses, Facts::of_directory(recorded, logged)).await
+    poll.settle(&addresses, VersionFacts::of_directory(recorded, logged)).await
 }
 
 /// A joiner that asks about a cluster before it has an id there.
@@ -134,8 +134,8 @@ pub(crate) async fn check_admission(
     }
 }
 
-fn newcomer() -> Facts {
-    Facts::of_directory(MetadataVersion::INITIAL, MetadataVersion::INITIAL)
+fn newcomer() -> VersionFacts {
+    VersionFacts::of_directory(MetadataVersion::INITIAL, MetadataVersion::INITIAL)
 }
 
 /// A process that has no rpc port yet.

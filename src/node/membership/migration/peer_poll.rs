@@ -1,6 +1,6 @@
 //! Asks the other nodes for their release and their cluster's metadata version.
 
-use super::decision::{Decision, Facts, OlderNodes};
+use super::decision::{Decision, VersionFacts, OlderNodes};
 use crate::Error;
 use crate::release::PREVIOUS_RELEASE;
 use futures::future::join_all;
@@ -64,7 +64,7 @@ impl PeerPoll {
     }
 
     /// Asks at each address once, and adds what it has learnt to `facts`.
-    pub(super) async fn round(&mut self, addresses: &BTreeSet<String>, facts: Facts) -> Facts {
+    pub(super) async fn round(&mut self, addresses: &BTreeSet<String>, facts: VersionFacts) -> VersionFacts {
         let peers = join_all(addresses.iter().map(|address| self.sight(address))).await;
         self.peers = peers.into_iter().flatten().collect();
         if self.members().any(|peer| peer.sighting.stage == Stage::Serving) {
@@ -84,7 +84,7 @@ impl PeerPoll {
         } else {
             OlderNodes::Absent
         };
-        Facts { reported: self.reported, older, ..facts }
+        VersionFacts { reported: self.reported, older, ..facts }
     }
 
     /// Asks until the decision no longer depends on a response.
@@ -94,7 +94,7 @@ impl PeerPoll {
     pub(super) async fn settle(
         &mut self,
         addresses: &BTreeSet<String>,
-        facts: Facts,
+        facts: VersionFacts,
     ) -> Result<(), Error> {
         loop {
             match self.round(addresses, facts).await.decide() {
@@ -131,7 +131,7 @@ impl PeerPoll {
         // A node that runs must not count as stopped because TLS fails. It names its release to anybody.
         if sighting.is_none() && self.trust.is_some() {
             sighting =
-                purlin_rpc::sight(address, None).await.filter(|found| found.stage == Stage::Older);
+                purlin_rpc::sight(address, None).await.filter(|other| other.stage == Stage::Older);
         }
         Some(Peer { address: address.to_owned(), sighting: sighting? })
     }

@@ -1,6 +1,6 @@
 //! Runs Raft and nothing else, until the state needs no migration and the directory says so.
 
-use super::decision::{Decision, Facts};
+use super::decision::{Decision, VersionFacts};
 use super::peer_poll::{PAUSE, PeerPoll};
 use super::{member_addresses, read_log, seed_addresses};
 use crate::Error;
@@ -96,16 +96,16 @@ impl Migration<'_> {
         let mut addresses = seed_addresses(&self.config.seeds);
         addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
         let mut poll = PeerPoll::new(self.pool.own().clone(), self.trust.clone());
-        let mut reminded = None;
+        let mut last_reminder = None;
         loop {
             // The order matters: read after that check, the applied version is the cluster's.
             let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
             let applied = self.applied();
-            let own = Facts { applied, has_whole_log, ..Facts::of_directory(recorded, logged) };
-            let mut requested = addresses.clone();
-            requested.extend(member_addresses(self.metadata.image().state()));
-            requested.extend(self.pool.older_caller());
-            match poll.round(&requested, own).await.decide() {
+            let facts = VersionFacts { applied, has_whole_log, ..VersionFacts::of_directory(recorded, logged) };
+            let mut targets = addresses.clone();
+            targets.extend(member_addresses(self.metadata.image().state()));
+            targets.extend(self.pool.older_caller());
+            match poll.round(&targets, facts).await.decide() {
                 Decision::Serve => return Ok(()),
                 Decision::Refuse => return Err(poll.refusal()),
                 Decision::QueryAgain => self.pool.speak(Protocol::Migrating),
@@ -119,7 +119,7 @@ impl Migration<'_> {
             }
             self.exchange_addresses(&poll, log.as_ref()).await;
             self.check_can_rejoin(&poll)?;
-            self.log_waiting(&poll, &mut reminded);
+            self.log_waiting(&poll, &mut last_reminder);
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -162,8 +162,8 @@ impl Migration<'_> {
         let recovered = poll.foreign_nodes().find_map(|peer| {
             discovery::superseded(&peer.address, peer.sighting.identity.cluster_id, ours)
         });
-        if let Some(gone) = recovered.or_else(|| self.peers.superseded()) {
-            return Err(gone.into());
+        if let Some(exit_reason) = recovered.or_else(|| self.peers.superseded()) {
+            return Err(exit_reason.into());
         }
         self.metadata.status().failure.map_or(Ok(()), |failure| Err(Error::Metadata(failure)))
     }
@@ -181,10 +181,10 @@ impl Migration<'_> {
                 nodes.push(node);
             }
         }
-        let is_said = |(at, said): &(Instant, Vec<NodeId>)| {
-            *said == nodes && at.elapsed() < REMINDER_INTERVAL
+        let is_logged = |(at, logged_nodes): &(Instant, Vec<NodeId>)| {
+            *logged_nodes == nodes && at.elapsed() < REMINDER_INTERVAL
         };
-        if last.as_ref().is_some_and(is_said) {
+        if last.as_ref().is_some_and(is_logged) {
             return;
         }
         if nodes.is_empty() {

@@ -80,20 +80,20 @@ impl Search {
         for (address, response) in addresses.into_iter().zip(responses) {
             let is_seed = self.seeds.contains(address);
             round.has_silent_seed |= is_seed && response.is_none();
-            let Some(found) = response.filter(|found| found.cluster_id == self.cluster_id) else {
+            let Some(responder) = response.filter(|responder| responder.cluster_id == self.cluster_id) else {
                 continue;
             };
-            let found = process(&found);
-            round.at_seeds.extend(is_seed.then_some(found));
-            round.at_stored_addresses.extend(self.peers.contains(address).then_some(found));
-            self.responses.push((address.clone(), found));
+            let responder = process(&responder);
+            round.at_seeds.extend(is_seed.then_some(responder));
+            round.at_stored_addresses.extend(self.peers.contains(address).then_some(responder));
+            self.responses.push((address.clone(), responder));
         }
         round
     }
 
     fn evidence(&self, node: NodeId) -> String {
         let others =
-            self.responses.iter().filter(|(_, found)| found.node == node && *found != self.own);
+            self.responses.iter().filter(|(_, responder)| responder.node == node && *responder != self.own);
         let addresses: Vec<&str> = others.map(|(address, _)| address.as_str()).collect();
         let also = if node == self.own.node { "also " } else { "" };
         format!("node {node} {also}ran at {}", addresses.join(" and at "))
