@@ -40,14 +40,14 @@ const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
 const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// How long the data runtime may take to run an empty task before the node counts as stuck.
-const LIVELINESS_MAX: Duration = Duration::from_secs(5);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the admin port, which responds before the rest of the node exists.
 #[derive(Debug)]
 pub(crate) struct Probes {
     pub(crate) started: Instant,
     pub(crate) data: Handle,
-    /// Why the node is not ready until it has `sources`.
+    /// The reason that probes give for not being ready while `sources` is unset.
     pub(crate) stage: &'static str,
     pub(crate) sources: OnceLock<Arc<Sources>>,
 }
@@ -110,11 +110,11 @@ fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -
 }
 
 async fn live(State(probes): State<Arc<Probes>>) -> Response {
-    let turn = {
-        let _inside = probes.data.enter();
+    let empty_task = {
+        let _runtime_guard = probes.data.enter();
         spawn::spawn("liveliness", async {})
     };
-    match tokio::time::timeout(LIVELINESS_MAX, turn).await {
+    match tokio::time::timeout(LIVENESS_TIMEOUT, empty_task).await {
         Ok(Ok(Some(()))) => "alive\n".into_response(),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "the data runtime does not turn\n").into_response(),
     }
@@ -123,7 +123,7 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
 /// Whether an orchestrator may rely on this node while it stops another. If no node is in sync, the
 /// controller counts: clients then still find the cluster, and the other nodes' failing probes
 /// prevent evictions.
-fn is_counted(metadata: &purlin_metadata::Handle) -> bool {
+fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
     let image = metadata.image();
     let status = metadata.status();
     let is_in_sync = |id| succession::is_in_sync(image.state(), &status.voters, id);
@@ -139,15 +139,15 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
     if let Some(sources) = sources.filter(|_| query.as_deref() == Some("in-sync")) {
         // A node with a full disk still serves reads, and the deletions that free its disk.
         findings.retain(|finding| finding.code != DISK_FULL.name);
-        if is_ready(&findings) && !is_counted(&sources.handles.metadata) {
+        if is_ready(&findings) && !counts_as_in_sync(&sources.handles.metadata) {
             let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";
             return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
     }
     if sources.is_some() && query.as_deref() == Some("serving") {
         // A restart cures none of these, and would end the reads that the node still serves.
-        let waits = [DISK_FULL.name, FENCED.name, NO_CONTROLLER.name, READ_ONLY.name];
-        findings.retain(|finding| !waits.iter().any(|name| finding.code == *name));
+        let ignored_codes = [DISK_FULL.name, FENCED.name, NO_CONTROLLER.name, READ_ONLY.name];
+        findings.retain(|finding| !ignored_codes.iter().any(|name| finding.code == *name));
     }
     if is_ready(&findings) {
         return "ready\n".into_response();
@@ -158,7 +158,7 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
 
 /// The body of `/healthz`.
 #[derive(Serialize)]
-struct Assessment {
+struct HealthResponse {
     status: &'static str,
     healthy: bool,
     ready: bool,
@@ -181,7 +181,7 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
         Some(Impact::Unready | Impact::Unwritable) => "unready",
     };
     let healthy = status == "healthy";
-    let assessment = Assessment { status, healthy, ready: is_ready(&findings), node, findings };
+    let assessment = HealthResponse { status, healthy, ready: is_ready(&findings), node, findings };
     let code = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = serde_json::to_string_pretty(&assessment).expect("invariant: plain data");
     (code, [(header::CONTENT_TYPE, "application/json")], body + "\n").into_response()

@@ -38,9 +38,9 @@ impl Host for Probes {
         let node = sources.broker.node_id();
         let image = sources.handles.metadata.image();
         let registered = &sources.broker.registration.endpoints;
-        let own = image.broker(node).filter(|broker| broker.endpoints == *registered);
+        let own_broker = image.broker(node).filter(|broker| broker.endpoints == *registered);
         let current = |endpoint: &Endpoint| {
-            Some(advertised::endpoint(image.state(), own?, &endpoint.listener)?.into_owned())
+            Some(advertised::endpoint(image.state(), own_broker?, &endpoint.listener)?.into_owned())
         };
         let handles = Arc::clone(&sources.handles);
         Ok(Local {
@@ -72,8 +72,8 @@ impl Host for Probes {
         Box::pin(async move {
             match self.sources.get() {
                 Some(sources) => {
-                    let all = sources.mirrors.describe_all().await;
-                    all.iter().map(|mirror| serde_json::json!(mirror)).collect()
+                    let descriptions = sources.mirrors.describe_all().await;
+                    descriptions.iter().map(|mirror| serde_json::json!(mirror)).collect()
                 }
                 None => Vec::new(),
             }

@@ -75,7 +75,7 @@ impl MemoryMonitor {
     /// Returns free memory to the system and limits stored state, until the shutdown.
     pub(crate) async fn watch(self: Arc<Self>, mut shutdown: Shutdown) {
         let half = self.reconciler.config.memory_budget().bytes() / 2;
-        let mut settled = 0;
+        let mut baseline_bytes = 0;
         let mut trimmed = Instant::now();
         let mut was_high = false;
         let mut swept = Instant::now();
@@ -85,23 +85,23 @@ impl MemoryMonitor {
         let mut was_growing = false;
         while sleep(CHECK_INTERVAL, &mut shutdown).await {
             let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
-            let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
-            let mut trims = resident > half && has_grown;
+            let has_grown = resident > baseline_bytes + MEMORY_GROWTH_BYTES_MAX;
+            let mut should_trim = resident > half && has_grown;
             if swept.elapsed() >= SWEEP_INTERVAL {
                 forget_deleted_topics(&self.handles.metadata);
                 let logs = Arc::clone(&self.reconciler.shared);
                 spawn::blocking("memory", move || logs.age_caches()).await;
                 let is_due = cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX
                     || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
-                trims = is_due || has_grown || was_growing || resident > half;
+                should_trim = is_due || has_grown || was_growing || resident > half;
                 (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
             }
-            if trims {
+            if should_trim {
                 spawn::blocking("memory", memory::give_back_all).await;
                 resident = own_usage().resident_bytes;
-                (settled, trimmed, was_growing) = (resident, Instant::now(), has_grown);
+                (baseline_bytes, trimmed, was_growing) = (resident, Instant::now(), has_grown);
             }
-            settled = settled.min(resident);
+            baseline_bytes = baseline_bytes.min(resident);
             let is_high = resident > half;
             if std::mem::replace(&mut was_high, is_high) || is_high {
                 let monitor = Arc::clone(&self);
@@ -140,8 +140,8 @@ impl MemoryMonitor {
         let limit = if shortage_of(Pool::PRODUCERS, producers) == Shortage::None {
             usize::MAX
         } else {
-            let each = producers.div_ceil(counts.iter().sum::<usize>().max(1));
-            fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / each).max(PRODUCERS_MIN)
+            let bytes_per_producer = producers.div_ceil(counts.iter().sum::<usize>().max(1));
+            fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / bytes_per_producer).max(PRODUCERS_MIN)
         };
         self.reconciler.shared.limit_producers(limit);
         let mut at_producer_limit = Vec::new();
@@ -169,7 +169,7 @@ impl MemoryMonitor {
             ),
             ("partitions that take no more producers", self.at_producer_limit.lock().clone()),
         ];
-        let next =
+        let advice =
             "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
         let keys = listing(
             codes::MEMORY_SHORT,
@@ -179,7 +179,7 @@ impl MemoryMonitor {
         );
         refused
             .into_iter()
-            .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, next))
+            .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, advice))
             .chain(keys)
     }
 }

@@ -3,7 +3,7 @@
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
 use super::memory::{PoolGauges, forget_deleted_topics};
-use crate::background::lag::{Lags, Reading};
+use crate::background::lag::{Lags, GroupLag};
 use crate::endpoints::http::Gateway;
 use crate::extensions::Extensions;
 use crate::membership::broker::Broker;
@@ -190,32 +190,32 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
 }
 
 fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
-    let all = reconciler.table.all();
-    let count = |what: &dyn Fn(&purlin_replication::partition::Partition) -> bool| {
-        all.iter().filter(|partition| what(partition)).count()
+    let replicas = reconciler.table.all();
+    let count = |predicate: &dyn Fn(&purlin_replication::partition::Partition) -> bool| {
+        replicas.iter().filter(|partition| predicate(partition)).count()
     };
-    out.gauge("purlin_partitions", "Partition replicas on this node.", all.len());
+    out.gauge("purlin_partitions", "Partition replicas on this node.", replicas.len());
     out.gauge(
         "purlin_partitions_led",
         "Partitions that this node leads.",
         count(&|partition| partition.is_leader()),
     );
     let image = metadata.image();
-    let decided = image.topics().flat_map(|topic| topic.partitions()).map(|(_, one)| one);
-    let led = decided.filter(|partition| partition.leader == Some(reconciler.node));
+    let partition_state = image.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
+    let led = partition_state.filter(|partition| partition.leader == Some(reconciler.node));
     out.gauge(
         "purlin_partitions_under_replicated",
         "Led partitions with a replica that is out of sync, other than one that a move adds in place of another.",
         led.filter(|partition| partition.is_under_replicated()).count(),
     );
-    let failed = reconciler.open_failures() + count(&|p| p.failure().is_some());
+    let failed = reconciler.open_failures() + count(&|partition| partition.failure().is_some());
     out.gauge(
         "purlin_partitions_failed",
         "Partition replicas that are stopped because their storage failed.",
         failed,
     );
     let mut sizes: BTreeMap<String, u64> = BTreeMap::new();
-    for partition in &all {
+    for partition in &replicas {
         let topic = partition.topic_partition().topic.to_string();
         *sizes.entry(topic).or_default() += partition.size_bytes();
     }
@@ -227,9 +227,9 @@ fn partitions(out: &mut Page, reconciler: &Reconciler, metadata: &purlin_metadat
 /// The lag of the groups that this node coordinates.
 fn groups(out: &mut Page, lags: &Lags) {
     let readings = lags.readings();
-    let rows = |figure: fn(&Reading) -> Option<i64>| {
+    let rows = |figure: fn(&GroupLag) -> Option<i64>| {
         let rows =
-            readings.iter().filter_map(|one| Some(((&*one.group, &*one.topic), figure(one)?)));
+            readings.iter().filter_map(|reading| Some(((&*reading.group, &*reading.topic), figure(reading)?)));
         largest(rows)
             .into_iter()
             .map(|((group, topic), value)| ([group, topic].map(str::to_owned), value))
@@ -238,22 +238,22 @@ fn groups(out: &mut Page, lags: &Lags) {
     let labels = ["group", "topic"];
     // The values are negated, so that the series with the least time left survive the cap.
     let left =
-        rows(|one| Some(-one.threat?.left_ms?)).map(|(labels, ms)| in_seconds((labels, -ms)));
+        rows(|reading| Some(-reading.retention_risk?.left_ms?)).map(|(labels, ms)| in_seconds((labels, -ms)));
     let help = "Offsets that a group has yet to read; on its coordinator.";
-    out.gauges("purlin_group_lag_records", help, labels, rows(|one| one.position.lag));
+    out.gauges("purlin_group_lag_records", help, labels, rows(|reading| reading.position.lag));
     let help = "The age of the oldest of a group's next records; 0 with nothing to read.";
     out.gauges(
         "purlin_group_lag_seconds",
         help,
         labels,
-        rows(|one| one.position.age_ms).map(in_seconds),
+        rows(|reading| reading.position.age_ms).map(in_seconds),
     );
     let help = "Offsets that were deleted before a group had committed them.";
     out.gauges(
         "purlin_group_deleted_unread_offsets",
         help,
         labels,
-        rows(|one| one.position.deleted_unread),
+        rows(|reading| reading.position.deleted_unread),
     );
     let help =
         "Until retention overtakes an active group; only in the last quarter of the retention.";
@@ -262,12 +262,12 @@ fn groups(out: &mut Page, lags: &Lags) {
 
 /// The share-partitions that this node leads, by group and topic.
 fn share_groups(out: &mut Page, delivery: &Delivery) {
-    let all = delivery.figures();
+    let queues = delivery.figures();
     out.gauge("purlin_share_sessions", "Open share sessions.", delivery.session_count());
-    out.gauge("purlin_share_partitions", "Pairs of share group and partition led here.", all.len());
+    out.gauge("purlin_share_partitions", "Pairs of share group and partition led here.", queues.len());
     let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
         let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
-        for queue in &all {
+        for queue in &queues {
             let row = rows.entry([queue.group.clone(), queue.topic.clone()]).or_default();
             *row = join(*row, value(queue));
         }
@@ -397,9 +397,9 @@ fn replication(
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
     let led = |partition: &Partition| partition.leader == Some(reconciler.node);
     let below =
-        image.topics().flat_map(|topic| topic.partitions().map(move |(_, one)| (topic, one)));
+        image.topics().flat_map(|topic| topic.partitions().map(move |(_, partition)| (topic, partition)));
     let below = below
-        .filter(|(topic, one)| led(one) && one.isr.len() < image.insync_replicas_min(topic, one));
+        .filter(|(topic, partition)| led(partition) && partition.isr.len() < image.insync_replicas_min(topic, partition));
     out.gauge(
         "purlin_partitions_under_min_isr",
         "Led partitions with fewer in-sync replicas than min.insync.replicas.",

@@ -121,7 +121,7 @@ impl Logins {
         let sources = sources.ok_or(Rejection::Unavailable("the node is starting\n"))?;
         let image = sources.handles.metadata.image();
         let login = self.passwords.check(ip, image.state().access(), value).await.map_err(
-            |why| match why {
+            |refusal| match refusal {
                 BasicRefusal::Wrong => Rejection::Unauthenticated,
                 BasicRefusal::Throttled => Rejection::Throttled,
                 BasicRefusal::Busy => {

@@ -63,9 +63,9 @@ pub(super) async fn respond(
     let decision = loop {
         let response = match probes.sources.get() {
             Some(sources) => {
-                let own = || Target::Nodes(vec![sources.broker.node_id()]);
-                let question = StopCheckRequest::new(query.target.clone().unwrap_or_else(own));
-                sources.handles.metadata.stop_check(question).await
+                let this_node = || Target::Nodes(vec![sources.broker.node_id()]);
+                let request = StopCheckRequest::new(query.target.clone().unwrap_or_else(this_node));
+                sources.handles.metadata.stop_check(request).await
             }
             None => StopCheckResponse::Unknown(probes.stage.to_owned()),
         };

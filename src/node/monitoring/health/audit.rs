@@ -1,19 +1,19 @@
 //! Findings of the replica audit.
 
-use crate::replicas::audit::{Auditor, Mark};
+use crate::replicas::audit::{Auditor, ReplicaIssue};
 use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 
 pub(super) fn findings(auditor: &Auditor) -> Vec<Finding> {
     let mut disputed = Vec::new();
     let mut outvoted = Vec::new();
-    for (name, mark) in auditor.marks() {
-        match mark {
-            Mark::Disputed => disputed.push(name.to_string()),
-            Mark::Outvoted { .. } => outvoted.push(name.to_string()),
+    for (name, issue) in auditor.issues() {
+        match issue {
+            ReplicaIssue::Disputed => disputed.push(name.to_string()),
+            ReplicaIssue::Outvoted { .. } => outvoted.push(name.to_string()),
         }
     }
-    let all = [
+    let findings = [
         listing(
             codes::REPLICAS_DISAGREE,
             "replicas hold different records, and no majority decides",
@@ -28,5 +28,5 @@ pub(super) fn findings(auditor: &Auditor) -> Vec<Finding> {
             "check this node's disk and memory",
         ),
     ];
-    all.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }

@@ -97,7 +97,7 @@ impl Monitor {
                 bytes.saturating_sub(purlin_storage::limits::DISK_RESERVE_BYTES);
         }
         let sample = self.activity.take_sample();
-        let seen = Observation {
+        let observation = Observation {
             // Syncs that each stay below the timeout can still queue up for much longer.
             slowest_ms: ms(sample.slowest.max(readiness.reconciler.flusher.longest_wait())),
             timeout_ms: DISK_TIMEOUT_MS.get(&configs),
@@ -106,9 +106,9 @@ impl Monitor {
             probed: probed.is_some(),
         };
         let now_ms = readiness.reconciler.clock.monotonic_ms().unsigned_abs();
-        let fault = self.state.step(now_ms, seen);
+        let fault = self.state.step(now_ms, observation);
         let sync_ms =
-            self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);
+            self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), observation.timeout_ms);
         let _ = self.requests.try_send(fault.is_some() || self.speed.needs_probe());
         if std::mem::replace(&mut readiness.vitals.conditions.lock().slow_sync_ms, sync_ms)
             != sync_ms
@@ -130,10 +130,10 @@ impl Monitor {
         // here would only time out.
         let status = readiness.broker.status().borrow().clone();
         let replaced = status.may_stop || !status.unfenced;
-        let unaware = replaced && image.state().is_active(node) && !readiness.quorum.is_read_only();
+        let has_stale_metadata = replaced && image.state().is_active(node) && !readiness.quorum.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
             && (replaced || readiness.metadata.is_isolated());
-        self.clients.sweep(readiness.vitals.is_serving() && (unaware || blocked));
+        self.clients.sweep(readiness.vitals.is_serving() && (has_stale_metadata || blocked));
     }
 }

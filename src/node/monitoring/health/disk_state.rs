@@ -1,4 +1,4 @@
-//! Decides whether the disk is hung or full, with hysteresis. Pure.
+//! Decides whether the disk is hung or full, with hysteresis. This module does no I/O.
 
 use crate::vitals::DiskFault;
 use purlin_storage::limits::DISK_RESERVE_BYTES;
@@ -36,15 +36,15 @@ pub(super) struct DiskState {
 }
 
 impl DiskState {
-    pub(super) fn step(&mut self, now_ms: u64, seen: Observation) -> Option<DiskFault> {
+    pub(super) fn step(&mut self, now_ms: u64, observation: Observation) -> Option<DiskFault> {
         // Recovering takes better readings than staying healthy does.
         let (timeout_ms, needed_bytes) = match self.fault {
-            None => (seen.timeout_ms, DISK_RESERVE_BYTES),
-            Some(DiskFault::Hung) => (seen.timeout_ms / 2, DISK_RESERVE_BYTES),
-            Some(DiskFault::Full) => (seen.timeout_ms, DISK_RESERVE_BYTES + DISK_HEADROOM_BYTES),
+            None => (observation.timeout_ms, DISK_RESERVE_BYTES),
+            Some(DiskFault::Hung) => (observation.timeout_ms / 2, DISK_RESERVE_BYTES),
+            Some(DiskFault::Full) => (observation.timeout_ms, DISK_RESERVE_BYTES + DISK_HEADROOM_BYTES),
         };
-        let hung = (seen.slowest_ms >= timeout_ms).then_some(DiskFault::Hung);
-        let full = seen.out_of_space || seen.available_bytes <= needed_bytes;
+        let hung = (observation.slowest_ms >= timeout_ms).then_some(DiskFault::Hung);
+        let full = observation.out_of_space || observation.available_bytes <= needed_bytes;
         let quiet_ms = now_ms.saturating_sub(self.since_ms);
         if let Some(fault) = hung.or(full.then_some(DiskFault::Full)) {
             if self.fault.is_none() {
@@ -53,7 +53,7 @@ impl DiskState {
                 self.recovery_ms = doubled.clamp(DISK_RECOVERY_MS_MIN, DISK_RECOVERY_MS_MAX);
             }
             (self.fault, self.since_ms) = (Some(fault), now_ms);
-        } else if self.fault.is_some() && seen.probed && quiet_ms >= self.recovery_ms {
+        } else if self.fault.is_some() && observation.probed && quiet_ms >= self.recovery_ms {
             (self.fault, self.since_ms) = (None, now_ms);
         }
         self.fault

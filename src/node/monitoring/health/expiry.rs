@@ -22,7 +22,7 @@ pub(crate) fn findings<F: Fetchers>(
     clock: &CheckedClock,
 ) -> Vec<Finding> {
     let differences = defaults::differences(image.state(), reconciler.node, &reconciler.statics());
-    let next = match differences.iter().any(|one| one.nodes.values().any(Vec::is_empty)) {
+    let advice = match differences.iter().any(|difference| difference.nodes.values().any(Vec::is_empty)) {
         true => format!(
             "give all nodes the value that applies, or let it go with `purlin cluster config unset {}`, which may delete records",
             RETAINED_DEFAULTS
@@ -34,7 +34,7 @@ pub(crate) fn findings<F: Fetchers>(
         codes::DEFAULTS_DIFFER,
         "the nodes' settings differ, and one value applies to all",
         differences.iter().map(describe).collect(),
-        &next,
+        &advice,
     );
     let clock = match clock.status() {
         ClockStatus::Trusted | ClockStatus::Pending => None,
@@ -62,16 +62,16 @@ pub(crate) fn findings<F: Fetchers>(
 
 /// Formats a difference, as in `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
 fn describe(Difference { name, nodes, kept }: &Difference) -> String {
-    let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
-    let one = |(value, ids): (&String, &Vec<NodeId>)| {
+    let display = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
+    let describe_value = |(value, ids): (&String, &Vec<NodeId>)| {
         if ids.is_empty() {
-            return format!("{} on a removed node", shown(value));
+            return format!("{} on a removed node", display(value));
         }
         let noun = if ids.len() == 1 { "node" } else { "nodes" };
         let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-        format!("{} on {noun} {}", shown(value), ids.join(","))
+        format!("{} on {noun} {}", display(value), ids.join(","))
     };
-    format!("{name}={} ({})", shown(kept), nodes.iter().map(one).collect::<Vec<_>>().join("; "))
+    format!("{name}={} ({})", display(kept), nodes.iter().map(describe_value).collect::<Vec<_>>().join("; "))
 }
 
 /// Reports nodes whose settings name different object stores.

@@ -1,30 +1,30 @@
 //! Findings about the consumer groups that this node coordinates.
 
-use crate::background::lag::{Lags, Reading};
+use crate::background::lag::{Lags, GroupLag};
 use purlin_admin_api::findings::listing;
 use purlin_admin_api::health::Finding;
 use purlin_admin_api::{findings as codes, span};
 
 pub(super) fn findings(lags: &Lags) -> Vec<Finding> {
     let readings = lags.readings();
-    let of_groups = |code, what, why: fn(&Reading) -> Option<String>, next| {
-        let item = |reading: &Reading| {
-            let why = why(reading)?;
-            Some(format!("group {} on {} ({why})", reading.group.escape_debug(), reading.topic))
+    let of_groups = |code, what, reason_of: fn(&GroupLag) -> Option<String>, advice| {
+        let item = |reading: &GroupLag| {
+            let reason_of = reason_of(reading)?;
+            Some(format!("group {} on {} ({reason_of})", reading.group.escape_debug(), reading.topic))
         };
-        listing(code, what, readings.iter().filter_map(item).collect(), next)
+        listing(code, what, readings.iter().filter_map(item).collect(), advice)
     };
     let near = of_groups(
         codes::GROUP_RETENTION_NEAR,
         "retention may delete records that are not read yet",
         |reading| {
-            let threat = reading.threat?;
-            let when = match threat.left_ms {
+            let retention_risk = reading.retention_risk?;
+            let when = match retention_risk.left_ms {
                 Some(..1_000) => "from now on".to_owned(),
                 Some(ms) => format!("in {} at the earliest", span::rounded(ms)),
                 None => "soon".to_owned(),
             };
-            Some(format!("{when}, by {}", threat.limit))
+            Some(format!("{when}, by {}", retention_risk.limit))
         },
         "raise the topic's retention, add consumers, or delete a group that is not used",
     );

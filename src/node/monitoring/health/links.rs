@@ -29,7 +29,7 @@ pub(super) fn findings(
     }
     let locked_out = links.locked_out.iter().map(|node| format!("node {node}")).collect();
     let advertised = &broker.registration.rpc;
-    let all = [
+    let findings = [
         listing(codes::LINK_BROKEN, "broken links", broken, "check the network and firewalls"),
         listing(
             codes::RPC_UNREACHABLE,
@@ -38,5 +38,5 @@ pub(super) fn findings(
             &format!("check that {advertised} is its address, and that no firewall blocks it"),
         ),
     ];
-    all.into_iter().flatten()
+    findings.into_iter().flatten()
 }

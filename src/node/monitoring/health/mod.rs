@@ -63,47 +63,47 @@ impl Health {
     /// All findings, and the partitions whose writes wait.
     async fn assess(self: &Arc<Self>) -> (Vec<Finding>, Vec<String>) {
         let Readiness { vitals, metadata, reconciler, broker, .. } = &*self.readiness;
-        let mut all = self.readiness.findings();
+        let mut findings = self.readiness.findings();
         let mut stalled = Vec::new();
-        all.extend(links::findings(&self.links, broker, metadata));
+        findings.extend(links::findings(&self.links, broker, metadata));
         let diverged = metadata.image().state().diverged_nodes();
         if !diverged.is_empty() {
-            all.push(
+            findings.push(
                 codes::HISTORY_FORKED.finding(purlin_metadata::state::divergence_advice(&diverged)),
             );
         }
         if vitals.is_serving() {
-            all.extend(expiry::findings(&**reconciler, &metadata.image(), &self.clock));
-            all.extend(audit::findings(&self.auditor));
+            findings.extend(expiry::findings(&**reconciler, &metadata.image(), &self.clock));
+            findings.extend(audit::findings(&self.auditor));
             let node = reconciler.node;
-            all.extend(metadata.image().state().broker_flags(node).is_cordoned().then(|| {
+            findings.extend(metadata.image().state().broker_flags(node).is_cordoned().then(|| {
             codes::NODE_CORDONED.finding(format!(
                 "it is cordoned, so a topic that needs a replica here cannot be created; to end that, \
                  run `purlin cluster config unset cordoned.log.dirs --node {node}`"
             ))
         }));
-            all.extend(groups::findings(&self.lags));
-            all.extend(queues::findings(&self.delivery, reconciler, metadata));
-            all.extend(self.extensions.mirrors.findings());
-            all.extend(self.memory.findings());
-            all.extend(self.http.finding());
-            all.extend(self.extensions.catalog.findings());
-            all.extend(expiry::differing_urls(metadata.image().state()));
-            all.extend(crate::network::advertise::findings(&self.handles));
-            all.extend(broker.seeds.finding(broker));
-            all.extend(crate::background::rebalance::findings(metadata));
+            findings.extend(groups::findings(&self.lags));
+            findings.extend(queues::findings(&self.delivery, reconciler, metadata));
+            findings.extend(self.extensions.mirrors.findings());
+            findings.extend(self.memory.findings());
+            findings.extend(self.http.finding());
+            findings.extend(self.extensions.catalog.findings());
+            findings.extend(expiry::differing_urls(metadata.image().state()));
+            findings.extend(crate::network::advertise::findings(&self.handles));
+            findings.extend(broker.seeds.finding(broker));
+            findings.extend(crate::background::rebalance::findings(metadata));
         }
         if vitals.conditions.is_disk_hung() {
-            return (all, stalled);
+            return (findings, stalled);
         }
         let scan = async {
-            let turn = Arc::clone(&vitals.conditions.scan).lock_owned().await;
+            let scan_guard = Arc::clone(&vitals.conditions.scan).lock_owned().await;
             let health = Arc::clone(self);
             let scan = move || {
-                let _turn = turn;
+                let _scan_guard = scan_guard;
                 let Readiness { vitals, metadata, reconciler, .. } = &*health.readiness;
                 let (waiting, names) = partitions::stalls(reconciler, metadata);
-                let found = [
+                let scanned = [
                     partitions::findings(reconciler, metadata),
                     transactions::findings(reconciler, &health.handles.coordinators),
                     health.extensions.registry.findings(),
@@ -111,21 +111,21 @@ impl Health {
                     crate::background::rebalance::rack_findings(metadata, vitals),
                     waiting,
                 ];
-                (found.concat(), names)
+                (scanned.concat(), names)
             };
             spawn::blocking("health", scan).await
         };
         match running::timeout(Duration::from_millis(PARTITION_SCAN_MS_MAX), scan).await {
-            Some(Some((found, names))) => {
-                all.extend(found);
+            Some(Some((scanned, names))) => {
+                findings.extend(scanned);
                 stalled = names;
             }
-            _ => all.push(
+            _ => findings.push(
                 codes::PARTITIONS_BLOCKED
                     .finding("its partitions could not be inspected in time; check disk latency"),
             ),
         }
-        (all, stalled)
+        (findings, stalled)
     }
 
     /// The report for `cluster health`, `node list`, `quorum` and `cluster upgrade`.
@@ -134,7 +134,7 @@ impl Health {
         let image = self.handles.metadata.image();
         let state = image.state();
         let versions = state.nodes().filter(|node| !node.removed).map(|node| {
-            let (min, max) = features::supported_by(state, node.id).map(|r| r.into_inner()).unzip();
+            let (min, max) = features::supported_by(state, node.id).map(|range| range.into_inner()).unzip();
             NodeVersions { node: node.id, min, max }
         });
         let unreadable = self.extensions.tiering.unreadable_partitions();

@@ -15,16 +15,16 @@ pub(super) fn findings(
     reconciler: &Reconciler,
     metadata: &purlin_metadata::Handle,
 ) -> Vec<Finding> {
-    let mut all = storage(reconciler);
+    let mut findings = storage(reconciler);
     // An isolated node's metadata may be out of date.
     if !metadata.is_isolated() {
         let image = metadata.image();
         let node = reconciler.node;
-        all.extend(replication(&image, node));
-        all.extend(restores(&image, node));
-        all.extend(elections(&image, node).into_iter().flatten());
+        findings.extend(replication(&image, node));
+        findings.extend(restores(&image, node));
+        findings.extend(elections(&image, node).into_iter().flatten());
     }
-    all
+    findings
 }
 
 /// The partitions led here whose writes do not commit: as a finding, and by name.
@@ -35,16 +35,16 @@ pub(super) fn stalls(
     let mut items = Vec::new();
     let mut names = Vec::new();
     // An isolated node may have been replaced as their leader.
-    let all = reconciler.table.active().into_iter();
-    for partition in all.take_while(|_| !metadata.is_isolated()) {
+    let findings = reconciler.table.active().into_iter();
+    for partition in findings.take_while(|_| !metadata.is_isolated()) {
         let Some(stall) = partition.health().stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();
         let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();
         items.push(format!("{name} ({} s, for {})", stall.waited_ms / 1000, nodes.join(" and ")));
         names.push(name.to_string());
     }
-    let next = "check the disk, load and network of the nodes that they wait for";
-    let finding = listing(codes::WRITES_STALLED, "writes are waiting", items, next);
+    let advice = "check the disk, load and network of the nodes that they wait for";
+    let finding = listing(codes::WRITES_STALLED, "writes are waiting", items, advice);
     (finding.into_iter().collect(), names)
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     }
     failed.extend(reconciler.unopened().iter().map(|name| format!("{name} (could not be opened)")));
     let quarantined = reconciler.shared.integrity().quarantined;
-    let with = |reason: Reason| {
+    let quarantined_for = |reason: Reason| {
         let files = quarantined.iter().filter(|file| file.reason == reason);
         files.map(|file| range(&file.log, file.from, file.upto)).collect()
     };
@@ -80,7 +80,7 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
                   turn, stop it, run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \
                  `purlin partition acknowledge-loss TOPIC:N` clears this";
-    let all = [
+    let findings = [
         listing(
             codes::REPLICA_FAILED,
             "failed replicas",
@@ -96,17 +96,17 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
         ),
         listing(codes::REPLICA_CORRUPT, "corrupt ranges await repair", corrupt, repair),
         listing(codes::RECORDS_UNREADABLE, "corrupt ranges on the leader", unreadable, repair),
-        listing(codes::RECORDS_LOST, "lost records", with(Reason::Lost), clear),
+        listing(codes::RECORDS_LOST, "lost records", quarantined_for(Reason::Lost), clear),
         listing(
             codes::COMMITTED_TRUNCATED,
             "truncated committed records",
-            with(Reason::Committed),
+            quarantined_for(Reason::Committed),
             clear,
         ),
         listing(
             codes::POSSIBLE_LOSS,
             "truncated records that may have been acknowledged",
-            with(Reason::Unconfirmed),
+            quarantined_for(Reason::Unconfirmed),
             clear,
         ),
         listing(
@@ -123,32 +123,32 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
             "check the disk; to acknowledge this, move the files out of the node's quarantine directory",
         ),
     ];
-    all.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }
 
 /// The state of the partitions that have a replica on `node`.
 fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
     let mut offline = Vec::new();
     let mut below_min = Vec::new();
-    let mut under = Vec::new();
+    let mut under_replicated = Vec::new();
     for topic in image.topics() {
-        for (index, partition) in topic.partitions().filter(|(_, p)| p.replicas.contains(&node)) {
+        for (index, partition) in topic.partitions().filter(|(_, partition)| partition.replicas.contains(&node)) {
             let list = match partition.isr.len() {
                 _ if partition.leader.is_none() => &mut offline,
                 _ if !partition.is_under_replicated() => continue,
                 count if count < image.insync_replicas_min(topic, partition) => &mut below_min,
-                _ => &mut under,
+                _ => &mut under_replicated,
             };
             list.push(format!("{}-{index}", topic.name));
         }
     }
-    let next = "run `purlin cluster health`";
-    let all = [
-        listing(codes::OFFLINE, "partitions without a leader", offline, next),
-        listing(codes::BELOW_MIN_ISR, "partitions below min.insync.replicas", below_min, next),
-        listing(codes::UNDER_REPLICATED, "under-replicated partitions", under, next),
+    let advice = "run `purlin cluster health`";
+    let findings = [
+        listing(codes::OFFLINE, "partitions without a leader", offline, advice),
+        listing(codes::BELOW_MIN_ISR, "partitions below min.insync.replicas", below_min, advice),
+        listing(codes::UNDER_REPLICATED, "under-replicated partitions", under_replicated, advice),
     ];
-    all.into_iter().flatten()
+    findings.into_iter().flatten()
 }
 
 /// The topics led here that reject writes until their restore finishes.
@@ -158,8 +158,8 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
             && topic.partitions().any(|(_, partition)| partition.leader == Some(node))
     });
     let names = topics.map(|topic| topic.name.to_string()).collect();
-    let next = "if `purlin cluster restore` is not running, repeat it";
-    listing(codes::RESTORE_UNFINISHED, "read-only until restored", names, next)
+    let advice = "if `purlin cluster restore` is not running, repeat it";
+    listing(codes::RESTORE_UNFINISHED, "read-only until restored", names, advice)
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
@@ -173,8 +173,8 @@ fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
     let risky = image.state().risky_elections().filter(|(topic, index, _)| {
         // The current leader reports it, or else every replica, because the elected one may be
         // gone.
-        topic.partition(*index).is_some_and(|now| {
-            now.leader.map_or(now.replicas.contains(&node), |leader| leader == node)
+        topic.partition(*index).is_some_and(|partition| {
+            partition.leader.map_or(partition.replicas.contains(&node), |leader| leader == node)
         })
     });
     let risky = risky.map(|(topic, index, _)| format!("{}-{index}", topic.name));

@@ -17,13 +17,13 @@ pub(super) fn findings(
     let mut queues = delivery.figures();
     // Redrive groups have no jobs, only a position.
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
-    let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
+    let of_queues = |code, what, reason_of: fn(&QueueFigures) -> Option<String>, advice| {
         let item = |queue: &QueueFigures| {
             let group = queue.group.escape_debug();
-            let why = why(queue)?;
-            Some(format!("group {group} on {}-{} ({why})", queue.topic, queue.partition))
+            let reason_of = reason_of(queue)?;
+            Some(format!("group {group} on {}-{} ({reason_of})", queue.topic, queue.partition))
         };
-        listing(code, what, queues.iter().filter_map(item).collect(), next)
+        listing(code, what, queues.iter().filter_map(item).collect(), advice)
     };
     let of_jobs = [
         of_queues(
@@ -106,11 +106,11 @@ fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Opt
         (is_writable && lacks_author(author, image.state().metadata_version()))
             .then(|| format!("{group} to {topic:?}"))
     });
-    let next = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
+    let advice = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
     listing(
         codes::DEAD_LETTERS_UNCHECKED,
         "dead letters have no user, so they wait unless anonymous clients may write them",
         groups.collect(),
-        &next,
+        &advice,
     )
 }

@@ -32,18 +32,18 @@ pub(crate) struct Readiness {
 impl Readiness {
     /// The findings about the node as a whole, which alone decide readiness. Never blocks.
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        let mut all = Vec::new();
+        let mut findings = Vec::new();
         let is_registered = self.broker.epoch() != BrokerEpoch::NONE;
         if !self.vitals.is_serving() {
-            all.push(not_serving(match (self.vitals.is_starting(), is_registered) {
+            findings.push(not_serving(match (self.vitals.is_starting(), is_registered) {
                 (true, false) => "starting: waiting for a controller to register this node",
                 (true, true) => "starting: opening partitions and catching up with the metadata",
                 (false, _) => "stopping",
             }));
         }
-        let mut add = |code: codes::Code, message: &str| all.push(code.finding(message));
-        let found = *self.vitals.conditions.lock();
-        match found.disk {
+        let mut add = |code: codes::Code, message: &str| findings.push(code.finding(message));
+        let conditions = *self.vitals.conditions.lock();
+        match conditions.disk {
             Some(DiskFault::Hung) => add(
                 codes::DISK_HUNG,
                 "a disk operation exceeded purlin.disk.timeout.ms; check the device",
@@ -54,7 +54,7 @@ impl Readiness {
             ),
             None => {}
         }
-        if let (None, Some(ms)) = (found.disk, found.slow_sync_ms) {
+        if let (None, Some(ms)) = (conditions.disk, conditions.slow_sync_ms) {
             add(
                 codes::DISK_SLOW,
                 &format!(
@@ -87,7 +87,7 @@ impl Readiness {
             add(codes::READ_ONLY, message);
         }
         let faults = self.metadata.faults();
-        if found.disk.is_none() && (faults.sync_overdue.is_some() || faults.disk_full) {
+        if conditions.disk.is_none() && (faults.sync_overdue.is_some() || faults.disk_full) {
             let message = "a metadata write is blocked; check disk latency, free space and the open file limit";
             add(codes::METADATA_WRITE_BLOCKED, message);
         }
@@ -115,20 +115,20 @@ impl Readiness {
             add(codes::CONNECTIONS_EXHAUSTED, &message);
         }
         let applied = self.metadata.image().applied_count();
-        if found.stalled_at == Some(applied) {
+        if conditions.stalled_at == Some(applied) {
             let message = format!(
                 "metadata is stalled after {applied} entries; check the node's disk, network, release and log"
             );
             add(codes::METADATA_STALLED, &message);
         }
         // The controller may be the one that is wrong, so this must not make its peers unready.
-        if found.diverged {
+        if conditions.diverged {
             add(
                 codes::METADATA_MISMATCH,
                 "its metadata digest differs from the controller's; see docs/operating/UPGRADING.md",
             );
         }
-        all
+        findings
     }
 
     /// Why no controller responds, as far as this node can tell.

@@ -1,4 +1,4 @@
-//! Decides whether a working disk is too slow to wait for. Pure.
+//! Decides whether a working disk is too slow to wait for. This module does no I/O.
 
 /// Syncs are assessed in windows of this length, by their mean time.
 const WINDOW_MS: u64 = 5_000;
@@ -12,7 +12,7 @@ const WINDOWS_TO_RECOVER: u32 = 4;
 const DOUBLINGS_MAX: u32 = 6;
 
 /// A sync counts as slow from `purlin.disk.timeout.ms` divided by this.
-const TIMEOUT_PARTS: u64 = 6;
+const TIMEOUT_DIVISOR: u64 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct SyncSpeed {
@@ -20,7 +20,7 @@ pub(super) struct SyncSpeed {
     syncs: u64,
     sync_ms: u64,
     /// Windows in a row that contradict the assessment.
-    contrary: u32,
+    contradicting_windows: u32,
     recoveries: u32,
     slow_ms: Option<u64>,
 }
@@ -39,7 +39,7 @@ impl SyncSpeed {
             return self.slow_ms;
         }
         let mean_ms = self.sync_ms / self.syncs;
-        let limit_ms = timeout_ms / TIMEOUT_PARTS;
+        let limit_ms = timeout_ms / TIMEOUT_DIVISOR;
         (self.window_start_ms, self.syncs, self.sync_ms) = (now_ms, 0, 0);
         let (contradicts, needed) = match self.slow_ms {
             None => (mean_ms >= limit_ms, WINDOWS_TO_SLOW),
@@ -47,17 +47,17 @@ impl SyncSpeed {
                 (mean_ms < limit_ms / 2, WINDOWS_TO_RECOVER << self.recoveries.min(DOUBLINGS_MAX))
             }
         };
-        self.contrary = if contradicts { self.contrary + 1 } else { 0 };
-        if self.contrary >= needed {
+        self.contradicting_windows = if contradicts { self.contradicting_windows + 1 } else { 0 };
+        if self.contradicting_windows >= needed {
             self.recoveries += u32::from(self.slow_ms.is_some());
-            (self.slow_ms, self.contrary) = (self.slow_ms.xor(Some(mean_ms)), 0);
+            (self.slow_ms, self.contradicting_windows) = (self.slow_ms.xor(Some(mean_ms)), 0);
         }
         self.slow_ms
     }
 
     /// Whether an idle disk should be probed, to reach an assessment.
     pub(super) fn needs_probe(&self) -> bool {
-        (self.slow_ms.is_some() || self.contrary > 0) && self.syncs == 0
+        (self.slow_ms.is_some() || self.contradicting_windows > 0) && self.syncs == 0
     }
 }
 

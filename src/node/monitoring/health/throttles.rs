@@ -4,7 +4,7 @@ use crate::replicas::reconcile::Reconciler;
 use crate::replicas::reconcile::throttles::{CopyRate, RateOrigin};
 use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
-use purlin_base::types::NodeId;
+use purlin_base::types::{PartitionId, NodeId};
 use purlin_metadata::state::Partition;
 use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
 use purlin_settings::topic::MOVE_THROTTLES;
@@ -23,7 +23,7 @@ pub(super) fn findings(
     let node = reconciler.node;
     let throttles = reconciler.throttles(&image);
     let mut by_rate: BTreeMap<CopyRate, Vec<String>> = BTreeMap::new();
-    for (id, index) in throttled {
+    for PartitionId { topic_id: id, partition: index } in throttled {
         let Some(topic) = image.topic_by_id(id) else { continue };
         if topic.partition(index).is_some_and(|partition| is_recovering(partition, node)) {
             let names = by_rate.entry(throttles.rate(id, index)).or_default();
@@ -41,7 +41,7 @@ fn is_recovering(partition: &Partition, node: NodeId) -> bool {
 
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
     let unset = format!("raise it, or run `purlin cluster config unset {RATE}");
-    let (subject, next) = match rate.origin {
+    let (subject, advice) = match rate.origin {
         // The default rate is not reported, because it is no forgotten setting.
         RateOrigin::Default => return None,
         RateOrigin::Move => (
@@ -62,5 +62,5 @@ fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> 
         ),
     };
     let what = format!("{subject} limits the recovery to {} bytes a second", rate.bytes_per_second);
-    listing(codes::RECOVERY_THROTTLED, &what, names, &next)
+    listing(codes::RECOVERY_THROTTLED, &what, names, &advice)
 }

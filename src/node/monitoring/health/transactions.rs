@@ -14,7 +14,7 @@ pub(super) fn findings(reconciler: &Reconciler, coordinators: &Coordinators) -> 
             hanging.push(format!("{name} from offset {first} (producer {producer})"));
         }
     }
-    let all = [
+    let findings = [
         listing(
             codes::TRANSACTION_HANGING,
             "transactions open past transaction.max.timeout.ms block read_committed consumers",
@@ -28,5 +28,5 @@ pub(super) fn findings(reconciler: &Reconciler, coordinators: &Coordinators) -> 
             "their groups or transactional ids are unavailable; see docs/using/TRANSACTIONS.md",
         ),
     ];
-    all.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }
