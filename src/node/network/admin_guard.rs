@@ -28,8 +28,8 @@ struct Certificate {
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let own = self.trust.get().map(|trust| Arc::clone(&trust.credentials().key));
-        own.or_else(|| Some(Arc::clone(&self.temporary)))
+        let current = self.trust.get().map(|trust| Arc::clone(&trust.credentials().key));
+        current.or_else(|| Some(Arc::clone(&self.temporary)))
     }
 }
 

@@ -22,7 +22,7 @@ const ADVERTISED_CHECK_MS_MAX: u64 = 3_000;
 const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;
 
 /// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
-fn as_set(wanted: &HostPort, bound: SocketAddr) -> HostPort {
+fn resolve_configured(wanted: &HostPort, bound: SocketAddr) -> HostPort {
     let port = if wanted.port == 0 { bound.port() } else { wanted.port };
     let host = if wanted.host.is_empty() { machine_name() } else { wanted.host.clone() };
     HostPort { host, port }
@@ -36,7 +36,7 @@ pub(crate) fn advertised(
     bound: SocketAddr,
 ) -> HostPort {
     match wanted {
-        Some(wanted) => as_set(wanted, bound),
+        Some(wanted) => resolve_configured(wanted, bound),
         None if bound.ip().is_unspecified() => {
             HostPort { host: machine_name(), port: bound.port() }
         }
@@ -49,7 +49,7 @@ pub(crate) fn advertised(
 /// the host that clients are told, or the machine's name.
 pub(crate) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort {
     if let Some(wanted) = &config.advertise_rpc {
-        return as_set(wanted, bound);
+        return resolve_configured(wanted, bound);
     }
     let host = match &config.advertise {
         _ if !bound.ip().is_unspecified() => config.rpc.host.clone(),
@@ -124,7 +124,7 @@ pub(crate) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -
 }
 
 /// Compares names as DNS does. No name is resolved: a client may resolve it differently.
-fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
+fn is_same_address(first: &Endpoint, second: &Endpoint) -> bool {
     let host = |endpoint: &Endpoint| {
         let host = endpoint.host.trim_end_matches('.').to_ascii_lowercase();
         match host.parse::<std::net::IpAddr>() {
@@ -133,7 +133,7 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
             Err(_) => host,
         }
     };
-    one.port == other.port && host(one) == host(other)
+    first.port == second.port && host(first) == host(second)
 }
 
 /// Reports this node's addresses that another live node advertises too. A node that is down does

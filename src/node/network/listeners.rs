@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
 /// The bound listeners; there is at least one.
 #[derive(Debug)]
 pub(crate) struct Listeners {
-    kafka: Vec<Bound>,
+    kafka: Vec<BoundListener>,
     /// The schema registry's port, until the registry takes it.
     pub(crate) registry: Option<ports::Listener>,
     /// The HTTP port, until it is opened.
@@ -35,7 +35,7 @@ pub(crate) struct Listeners {
 }
 
 #[derive(Debug)]
-struct Bound {
+struct BoundListener {
     config: ListenerConfig,
     /// The socket, until the client port takes it.
     socket: Option<TcpListener>,
@@ -79,12 +79,12 @@ impl Listeners {
     pub(crate) async fn bind(config: &NodeConfig, ports: Ports) -> Result<Self, Error> {
         let flag =
             if config.broker.get(LISTENERS.name).is_some() { "set listeners" } else { "kafka" };
-        let mut all = Vec::new();
+        let mut bound_listeners = Vec::new();
         for config in config.listeners()? {
             let ports::Listener { socket, address } =
                 ports::listen(&config.bind, flag, ports).await?;
             let tokens = config.security.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
-            all.push(Bound {
+            bound_listeners.push(BoundListener {
                 socket: Some(socket),
                 address,
                 advertised: advertise::advertised(&config.bind, config.advertise.as_ref(), address),
@@ -94,7 +94,7 @@ impl Listeners {
             });
         }
         Ok(Self {
-            kafka: all,
+            kafka: bound_listeners,
             web_hosts: web_ports::hosts(config)?,
             registry: web_ports::REGISTRY.bind(config, ports).await?,
             http: web_ports::HTTP.bind(config, ports).await?,
@@ -138,7 +138,7 @@ impl Listeners {
     }
 
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        let endpoint = |bound: &Bound| Endpoint {
+        let endpoint = |bound: &BoundListener| Endpoint {
             listener: bound.config.name.clone(),
             host: bound.advertised.host.clone(),
             port: bound.advertised.port,
@@ -149,9 +149,9 @@ impl Listeners {
 
     /// The values of `listeners` and `advertised.listeners`.
     pub(crate) fn describe(&self) -> [String; 2] {
-        let list = |address: fn(&Bound) -> &HostPort| {
+        let list = |address: fn(&BoundListener) -> &HostPort| {
             let items =
-                self.kafka.iter().map(|one| format!("{}://{}", one.config.name, address(one)));
+                self.kafka.iter().map(|bound| format!("{}://{}", bound.config.name, address(bound)));
             items.collect::<Vec<_>>().join(",")
         };
         [list(|bound| &bound.config.bind), list(|bound| &bound.advertised)]
@@ -159,7 +159,7 @@ impl Listeners {
 
     /// Hands the sockets to the client port.
     pub(crate) fn take(&mut self) -> Vec<(TcpListener, Listener)> {
-        let open = |bound: &mut Bound| {
+        let open = |bound: &mut BoundListener| {
             let security = bound.config.security.clone();
             let tls = security.tls.map(|settings| Tls {
                 acceptor: bound.acceptor.clone().expect("invariant: every certificate is loaded"),
@@ -177,7 +177,7 @@ impl Listeners {
     /// other nodes use.
     pub(crate) fn warn(&self, rpc: Option<HostPort>) {
         let is_remote = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
-        for Bound { config, address, advertised, acceptor, .. } in &self.kafka {
+        for BoundListener { config, address, advertised, acceptor, .. } in &self.kafka {
             let name = &config.name;
             let security = &config.security;
             let demands_certificate = security
@@ -233,7 +233,7 @@ impl Listeners {
     /// until the shutdown.
     pub(crate) fn maintain(
         &self,
-        (here, metadata): (NodeId, purlin_metadata::Handle),
+        (node_id, metadata): (NodeId, purlin_metadata::Handle),
         mut shutdown: Shutdown,
     ) -> impl Future<Output = ()> + use<> {
         let acceptors: Vec<_> =
@@ -259,10 +259,10 @@ impl Listeners {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 let image = metadata.image();
-                let Some(own) = image.broker(here) else { continue };
+                let Some(own) = image.broker(node_id) else { continue };
                 let ours = advertised_endpoints(image.state(), own);
-                let others = image.brokers_alive().filter(|other| other.id != here);
-                let found: BTreeSet<String> = others
+                let others = image.brokers_alive().filter(|other| other.id != node_id);
+                let conflicts: BTreeSet<String> = others
                     .flat_map(|other| {
                         advertise::conflicts(
                             &ours,
@@ -271,8 +271,8 @@ impl Listeners {
                         )
                     })
                     .collect_tree();
-                found.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
-                reported = found;
+                conflicts.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
+                reported = conflicts;
             }
         };
         async move {

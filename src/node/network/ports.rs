@@ -45,11 +45,11 @@ pub(crate) async fn listen(
     flag: &'static str,
     ports: Ports,
 ) -> Result<Listener, Error> {
-    let cannot = |error: io::Error| match error.kind() {
+    let to_error = |error: io::Error| match error.kind() {
         io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
         _ => Error::CannotListen { address: wanted.to_string(), flag, error },
     };
-    let socket = ports.bind(wanted).await.map_err(cannot)?;
-    let address = socket.local_addr().map_err(cannot)?;
+    let socket = ports.bind(wanted).await.map_err(to_error)?;
+    let address = socket.local_addr().map_err(to_error)?;
     Ok(Listener { socket, address })
 }

@@ -109,21 +109,21 @@ fn guard(
     listeners: &Listeners,
     trust: Option<&Trust>,
 ) -> Result<Guard, Error> {
-    let all: Vec<&ListenerConfig> = listeners.configs().collect();
+    let kafka_listeners: Vec<&ListenerConfig> = listeners.configs().collect();
     let client_auth_of =
         |listener: &ListenerConfig| listener.security.tls.as_ref().map(|tls| tls.files.client_auth);
-    let demands =
+    let requires_certificate =
         |listener: &&ListenerConfig| client_auth_of(listener) == Some(ClientAuth::Required);
     // As on the Kafka port, a certificate is a login only on a listener without SASL.
-    let identifying = all.iter().find(|listener| {
+    let identifying = kafka_listeners.iter().find(|listener| {
         listener.security.sasl.is_none()
             && client_auth_of(listener).is_some_and(|auth| auth != ClientAuth::None)
     });
     let identifying = identifying.and_then(|listener| listener.security.tls.as_ref());
     let chosen =
-        identifying.or_else(|| all.iter().find_map(|listener| listener.security.tls.as_ref()));
+        identifying.or_else(|| kafka_listeners.iter().find_map(|listener| listener.security.tls.as_ref()));
     let client_auth = match identifying {
-        _ if all.iter().all(demands) => ClientAuth::Required,
+        _ if kafka_listeners.iter().all(requires_certificate) => ClientAuth::Required,
         Some(_) => ClientAuth::Requested,
         None => ClientAuth::None,
     };
@@ -136,13 +136,13 @@ fn guard(
             .map(Arc::new)
             .map_err(|error| bad_setting(broker::SSL_KEYSTORE_LOCATION.name, &path, error))
     };
-    let sasl = all.iter().filter_map(|listener| listener.security.sasl.as_ref());
+    let sasl = kafka_listeners.iter().filter_map(|listener| listener.security.sasl.as_ref());
     let mut mechanisms = sasl.flat_map(|sasl| &sasl.mechanisms);
     let has_passwords =
         trust.is_some() || mechanisms.any(|mechanism| *mechanism != Mechanism::OAuthBearer);
     let allows_plaintext = trust.is_some_and(Trust::allows_plaintext);
     let has_logins = trust.is_some()
-        || all.iter().any(|listener| listener.security.sasl.is_some() || demands(listener));
+        || kafka_listeners.iter().any(|listener| listener.security.sasl.is_some() || requires_certificate(listener));
     Ok(Guard {
         name,
         tls: files.map(load).transpose()?,

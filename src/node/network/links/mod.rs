@@ -55,7 +55,7 @@ impl Monitor {
         pool: Pool,
         mut shutdown: Shutdown,
     ) {
-        let mut task = Task { monitor: self, pool, peers: BTreeMap::new(), open: Vec::new() };
+        let mut task = Pinger { monitor: self, pool, peers: BTreeMap::new(), open: Vec::new() };
         let mut pings = FuturesUnordered::new();
         let mut due = Instant::now();
         loop {
@@ -63,7 +63,7 @@ impl Monitor {
                 // Responses first, so that a busy process counts no false silence.
                 biased;
                 () = shutdown.wait() => return,
-                Some((way, pong)) = pings.next() => task.take(way, pong),
+                Some((route, pong)) = pings.next() => task.on_pong(route, pong),
                 () = sleep_until(due) => {
                     task.follow(&metadata.image());
                     pings.extend(task.ping());
@@ -76,11 +76,11 @@ impl Monitor {
     }
 }
 
-struct Task {
+struct Pinger {
     monitor: Arc<Monitor>,
     pool: Pool,
     peers: BTreeMap<NodeId, Peer>,
-    /// The pings in flight: one per way at most.
+    /// The pings in flight: at most one for each route.
     open: Vec<PingRoute>,
 }
 
@@ -92,7 +92,7 @@ struct Peer {
     via: Option<NodeId>,
 }
 
-impl Task {
+impl Pinger {
     /// Follows the cluster's membership.
     fn follow(&mut self, image: &Image) {
         let state = image.state();
@@ -120,11 +120,11 @@ impl Task {
         let mut pings: Vec<BoxFuture<'static, _>> = Vec::new();
         for (node, peer) in &self.peers {
             for via in [None].into_iter().chain(peer.via.map(Some)) {
-                let way = (*node, via);
-                if self.open.contains(&way) {
+                let route = (*node, via);
+                if self.open.contains(&route) {
                     continue;
                 }
-                self.open.push(way);
+                self.open.push(route);
                 let calls = match via {
                     None => self.pool.direct(*node, &peer.address),
                     Some(_) => self.pool.control(*node, &peer.address),
@@ -132,18 +132,18 @@ impl Task {
                 let ping = Payload::encode(&ping);
                 pings.push(Box::pin(async move {
                     let pong = calls.ping(ping, Duration::from_millis(PING_MS_MAX)).await;
-                    (way, pong.and_then(|pong| pong.decode()).ok())
+                    (route, pong.and_then(|pong| pong.decode()).ok())
                 }));
             }
         }
         pings
     }
 
-    fn take(&mut self, way: PingRoute, pong: Option<Pong>) {
-        self.open.retain(|open| *open != way);
+    fn on_pong(&mut self, route: PingRoute, pong: Option<Pong>) {
+        self.open.retain(|open| *open != route);
         let Some(pong) = pong else { return };
         let mut routes = self.monitor.routes();
-        match way {
+        match route {
             (node, None) => routes.on_direct_pong(node, &pong),
             (node, Some(via)) => routes.on_relayed_pong(node, via, &pong),
         }

@@ -1,4 +1,5 @@
-//! Decides which links are broken, and which peer relays around each. Pure: ticks and responses in.
+//! Decides which links are broken, and which peer relays around each. Its inputs are ticks and ping
+//! responses, and it does no I/O.
 //!
 //! A node asks its peers about the nodes that it cannot reach. A peer offers to relay only to nodes
 //! that have just responded to it, so routes to a dead node vanish instead of growing.
@@ -33,7 +34,7 @@ pub(super) struct Pong {
     reaches_sender: bool,
 }
 
-/// What one node knows of the way to each other node.
+/// What one node knows of the route to each other node.
 #[derive(Debug)]
 pub(super) struct Routes {
     own: NodeId,
@@ -43,16 +44,16 @@ pub(super) struct Routes {
 #[derive(Debug, Default)]
 struct Peer {
     /// Ticks since the last direct response.
-    silent: u32,
+    silent_ticks: u32,
     /// Direct responses since the link was last suspect.
-    steady: u32,
+    consecutive_pongs: u32,
     /// Ticks since the last response of either kind.
-    unheard: u32,
+    unreachable_ticks: u32,
     relay: Option<Relay>,
     /// The nodes that the peer reaches through a relay, according to its last response.
     relayed: Vec<NodeId>,
     /// Responses in a row in which the peer said that it cannot reach this node.
-    complaints: u32,
+    unreachable_reports: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -61,29 +62,29 @@ struct Relay {
     /// Nodes on the way, `via` included.
     length: u8,
     /// Ticks since it was chosen, or since the last response through it.
-    silent: u32,
+    silent_ticks: u32,
     is_confirmed: bool,
 }
 
 impl Peer {
     fn working_relay(&self) -> Option<Relay> {
-        self.relay.filter(|relay| relay.is_confirmed && relay.silent < UNREACHABLE_PINGS)
+        self.relay.filter(|relay| relay.is_confirmed && relay.silent_ticks < UNREACHABLE_PINGS)
     }
 
     /// The number of relays on the route to the peer, if that route is stable enough to offer.
     fn offer(&self) -> Option<u8> {
         match self.relay {
-            None => (self.steady >= STEADY_PINGS).then_some(0),
-            Some(Relay { is_confirmed, silent, length, .. }) => {
-                (is_confirmed && silent < SUSPECT_PINGS && length < RELAYS_MAX).then_some(length)
+            None => (self.consecutive_pongs >= STEADY_PINGS).then_some(0),
+            Some(Relay { is_confirmed, silent_ticks, length, .. }) => {
+                (is_confirmed && silent_ticks < SUSPECT_PINGS && length < RELAYS_MAX).then_some(length)
             }
         }
     }
 
     fn note(&mut self, pong: &Pong) {
-        self.unheard = 0;
+        self.unreachable_ticks = 0;
         self.relayed.clone_from(&pong.relayed);
-        self.complaints = if pong.reaches_sender { 0 } else { self.complaints.saturating_add(1) };
+        self.unreachable_reports = if pong.reaches_sender { 0 } else { self.unreachable_reports.saturating_add(1) };
     }
 }
 
@@ -95,7 +96,7 @@ impl Routes {
     /// Begins to watch a peer, or begins again because it has restarted or moved.
     pub(super) fn watch(&mut self, node: NodeId) {
         let peer = self.peers.entry(node).or_default();
-        *peer = Peer { relay: peer.relay, silent: peer.silent, ..Peer::default() };
+        *peer = Peer { relay: peer.relay, silent_ticks: peer.silent_ticks, ..Peer::default() };
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
@@ -106,23 +107,23 @@ impl Routes {
     pub(super) fn tick(&mut self) -> Ping {
         let mut broken = Vec::new();
         for (node, peer) in &mut self.peers {
-            peer.silent = peer.silent.saturating_add(1);
-            peer.unheard = peer.unheard.saturating_add(1);
-            if peer.silent >= SUSPECT_PINGS {
-                peer.steady = 0;
+            peer.silent_ticks = peer.silent_ticks.saturating_add(1);
+            peer.unreachable_ticks = peer.unreachable_ticks.saturating_add(1);
+            if peer.silent_ticks >= SUSPECT_PINGS {
+                peer.consecutive_pongs = 0;
             }
-            if peer.silent >= BROKEN_PINGS {
+            if peer.silent_ticks >= BROKEN_PINGS {
                 broken.push(*node);
             }
         }
         let mut missed = Vec::new();
         for (node, peer) in &mut self.peers {
             peer.relay.take_if(|relay| {
-                relay.silent += 1;
-                let has_failed = relay.silent >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
-                has_failed || peer.steady >= RETURN_PINGS
+                relay.silent_ticks += 1;
+                let has_failed = relay.silent_ticks >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
+                has_failed || peer.consecutive_pongs >= RETURN_PINGS
             });
-            if peer.relay.is_some() || peer.silent >= BROKEN_PINGS {
+            if peer.relay.is_some() || peer.silent_ticks >= BROKEN_PINGS {
                 missed.push(*node);
             }
         }
@@ -138,7 +139,7 @@ impl Routes {
                 pong.offers.extend(peer.offer().map(|length| (*node, length)));
             }
             pong.relayed.extend(peer.working_relay().map(|_| *node));
-            pong.reaches_sender &= *node != sender || peer.unheard < UNREACHABLE_PINGS;
+            pong.reaches_sender &= *node != sender || peer.unreachable_ticks < UNREACHABLE_PINGS;
         }
         pong
     }
@@ -147,22 +148,22 @@ impl Routes {
     pub(super) fn on_direct_pong(&mut self, from: NodeId, pong: &Pong) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.note(pong);
-        (peer.silent, peer.steady) = (0, peer.steady.saturating_add(1));
+        (peer.silent_ticks, peer.consecutive_pongs) = (0, peer.consecutive_pongs.saturating_add(1));
         // A relay that does not work is dropped at once, without waiting for `RETURN_PINGS`.
-        peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent >= SUSPECT_PINGS);
+        peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent_ticks >= SUSPECT_PINGS);
         for (node, peer) in self.peers.iter_mut().filter(|(node, _)| **node != from) {
             let offer = pong.offers.iter().find(|(offered, _)| offered == node);
             let length = offer.map(|(_, length)| length.saturating_add(1));
             match (&mut peer.relay, length) {
                 (Some(relay), Some(length)) if relay.via == from => relay.length = length,
-                (Some(relay), None) if relay.via == from && relay.silent >= SUSPECT_PINGS => {
+                (Some(relay), None) if relay.via == from && relay.silent_ticks >= SUSPECT_PINGS => {
                     peer.relay = None;
                 }
                 (relay, Some(length))
-                    if peer.silent >= BROKEN_PINGS
+                    if peer.silent_ticks >= BROKEN_PINGS
                         && relay.is_none_or(|current| length < current.length) =>
                 {
-                    *relay = Some(Relay { via: from, length, silent: 0, is_confirmed: false });
+                    *relay = Some(Relay { via: from, length, silent_ticks: 0, is_confirmed: false });
                 }
                 _ => {}
             }
@@ -174,7 +175,7 @@ impl Routes {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.note(pong);
         if let Some(relay) = peer.relay.as_mut().filter(|relay| relay.via == via) {
-            (relay.silent, relay.is_confirmed) = (0, true);
+            (relay.silent_ticks, relay.is_confirmed) = (0, true);
         }
     }
 
@@ -185,7 +186,7 @@ impl Routes {
 
     /// The peers whose link is silent now, each with the relay that works instead.
     pub(super) fn detours(&self) -> Vec<(NodeId, NodeId)> {
-        let broken = self.peers.iter().filter(|(_, peer)| peer.silent >= BROKEN_PINGS);
+        let broken = self.peers.iter().filter(|(_, peer)| peer.silent_ticks >= BROKEN_PINGS);
         broken.filter_map(|(node, peer)| Some((*node, peer.working_relay()?.via))).collect()
     }
 
@@ -193,11 +194,11 @@ impl Routes {
     pub(super) fn links(&self) -> Links {
         let mut links = Links::default();
         for (node, peer) in &self.peers {
-            if peer.unheard >= UNREACHABLE_PINGS {
+            if peer.unreachable_ticks >= UNREACHABLE_PINGS {
                 links.unreachable.push(*node);
                 continue;
             }
-            if peer.complaints >= STEADY_PINGS {
+            if peer.unreachable_reports >= STEADY_PINGS {
                 links.locked_out.push(*node);
             }
             let own = peer.working_relay().map(|_| self.own);
