@@ -8,9 +8,9 @@ fn main() {
     println!("cargo::rerun-if-env-changed=PURLIN_COMMIT");
     // A development build does not follow git, or each commit would compile the crate again.
     let is_optimised = env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let found = env::var("PURLIN_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let found = found.or_else(|| is_optimised.then(|| packaged().or_else(checked_out)).flatten());
-    let commit: String = found.unwrap_or_default().chars().take(7).collect();
+    let full_commit = env::var("PURLIN_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let full_commit = full_commit.or_else(|| is_optimised.then(|| packaged().or_else(checked_out)).flatten());
+    let commit: String = full_commit.unwrap_or_default().chars().take(7).collect();
     assert!(
         commit.chars().all(|character| character.is_ascii_hexdigit()),
         "PURLIN_COMMIT is no commit id"

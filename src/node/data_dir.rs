@@ -1,4 +1,4 @@
-//! The data directory: what lies where, whose it is, and that one process serves it.
+//! The data directory: its layout, the node's identity, and the lock that admits one process.
 //!
 //! ```text
 //! DIR/lock              held by the process that serves the directory
@@ -50,11 +50,11 @@ const LOCK_WAIT: Duration = Duration::from_millis(DIR_LOCK_MS_MAX);
 const INITIALISING: &str = "initialising";
 const JOINING: &str = "joining";
 /// The temporary file that remains if the process is killed while it writes `joining`.
-const JOINING_HALF: &str = "joining.tmp";
+const JOINING_TEMPORARY: &str = "joining.tmp";
 const METADATA: &str = "metadata";
 /// The entries that a new node's directory may have: its own lock, a half-written `joining`, and
 /// what `mkfs` leaves.
-const HARMLESS: [&str; 3] = [LOCK, JOINING_HALF, "lost+found"];
+const IGNORED_ENTRIES: [&str; 3] = [LOCK, JOINING_TEMPORARY, "lost+found"];
 
 /// A data directory that this process holds.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl DataDir {
             StartMode::Init => (Some(Self::initialise(config, &disk)?), None),
             StartMode::Join => Self::begin_join(config, &disk)?,
             StartMode::Start => {
-                (Some(Self::recognise(config, &disk)?), read_joining(&disk, &root)?)
+                (Some(Self::verify_identity(config, &disk)?), read_joining(&disk, &root)?)
             }
         };
         let initialising = disk.exists(&root.join(INITIALISING)).map_err(unusable)?;
@@ -191,16 +191,16 @@ impl DataDir {
 
     /// Refuses a directory that holds a node, or anything else that is not ours.
     fn require_empty(disk: &Arc<dyn Disk>, root: &Path) -> Result<(), Error> {
-        if let Some(found) = read_identity(disk, root)? {
+        if let Some(identity) = read_identity(disk, root)? {
             return Err(Error::AlreadyInitialised {
                 dir: root.to_owned(),
-                node_id: found.node_id.to_string(),
-                cluster_id: found.cluster_id.to_string(),
+                node_id: identity.node_id.to_string(),
+                cluster_id: identity.cluster_id.to_string(),
             });
         }
         let entries =
             disk.list(root).map_err(|error| Error::DirNotUsable { dir: root.to_owned(), error })?;
-        match entries.into_iter().find(|entry| !HARMLESS.contains(&entry.name.as_str())) {
+        match entries.into_iter().find(|entry| !IGNORED_ENTRIES.contains(&entry.name.as_str())) {
             Some(entry) => Err(Error::NotEmpty { dir: root.to_owned(), found: entry.name }),
             None => Ok(()),
         }
@@ -214,7 +214,7 @@ impl DataDir {
         let root = &config.data_dir;
         let unusable = |error: io::Error| Error::DirNotUsable { dir: root.clone(), error };
         let joining = match read_joining(disk, root)? {
-            Some(begun) => Joining { seeds: config.seeds.clone(), ..begun },
+            Some(unfinished) => Joining { seeds: config.seeds.clone(), ..unfinished },
             None => {
                 Self::require_empty(disk, root)?;
                 let directory_id = DirectoryId(rng::id_bytes());
@@ -226,20 +226,20 @@ impl DataDir {
         write_small(disk, &root.join(KEPT_SETTINGS_FILE), config.kept_settings().as_bytes())
             .map_err(unusable)?;
         disk.sync_dir(root).map_err(unusable)?;
-        Ok((Self::recognise_if_there(config, disk)?, Some(joining)))
+        Ok((Self::verify_identity_if_present(config, disk)?, Some(joining)))
     }
 
-    fn recognise_if_there(
+    fn verify_identity_if_present(
         config: &NodeConfig,
         disk: &Arc<dyn Disk>,
     ) -> Result<Option<MetaProperties>, Error> {
         match read_identity(disk, &config.data_dir)? {
-            Some(_) => Self::recognise(config, disk).map(Some),
+            Some(_) => Self::verify_identity(config, disk).map(Some),
             None => Ok(None),
         }
     }
 
-    fn recognise(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<MetaProperties, Error> {
+    fn verify_identity(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<MetaProperties, Error> {
         let root = &config.data_dir;
         let Some(identity) = read_identity(disk, root)? else {
             return Err(Error::NotInitialised { dir: root.clone() });
@@ -353,12 +353,12 @@ pub(super) fn state_dir(root: &Path) -> PathBuf {
 
 /// Whether a directory holds a node whose `node init` or `node join` has completed.
 pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
-    let there = |name: &str| {
+    let exists = |name: &str| {
         RealDisk
             .exists(&root.join(name))
             .map_err(|error| Error::DirNotUsable { dir: root.to_owned(), error })
     };
-    Ok(there(META_PROPERTIES)? && !there(INITIALISING)? && !there(JOINING)?)
+    Ok(exists(META_PROPERTIES)? && !exists(INITIALISING)? && !exists(JOINING)?)
 }
 
 /// Whether a directory has its ids. It counts as having them if that cannot be read.
@@ -391,15 +391,15 @@ pub(super) fn rename_aside(
         let extra = if round == 0 { String::new() } else { format!("-{round}") };
         parent.join(format!("{kept}.{mark}{extra}.{suffix}"))
     };
-    let mut aside = unused(0);
+    let mut new_path = unused(0);
     for round in 1.. {
-        if !disk.exists(&aside)? {
+        if !disk.exists(&new_path)? {
             break;
         }
-        aside = unused(round);
+        new_path = unused(round);
     }
-    disk.rename(dir, &aside)?;
-    Ok(aside)
+    disk.rename(dir, &new_path)?;
+    Ok(new_path)
 }
 
 fn read_identity(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<MetaProperties>, Error> {
@@ -430,13 +430,13 @@ impl Joining {
         let value = |key: &str| {
             text.lines()
                 .filter_map(|line| line.split_once('='))
-                .find(|(k, _)| *k == key)
-                .map(|(_, v)| v)
+                .find(|(name, _)| *name == key)
+                .map(|(_, text)| text)
         };
         if value("version")? != "1" {
             return None;
         }
-        let seeds = value("seeds")?.split(',').filter(|one| !one.is_empty());
+        let seeds = value("seeds")?.split(',').filter(|seed| !seed.is_empty());
         Some(Self {
             directory_id: DirectoryId::parse(value("directory.id")?)?,
             seeds: seeds.map(HostPort::parse).collect::<Option<_>>()?,

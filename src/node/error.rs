@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// Why a node does not start, or did not stop cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// `node init` on a directory that holds a node already.
+    /// `node init` was run on a directory that holds a node already.
     #[error(
         "{} holds node {node_id} of cluster {cluster_id} already; \
          start it with: purlin node start --data-dir {}",
@@ -26,7 +26,7 @@ pub enum Error {
         /// Its cluster.
         cluster_id: String,
     },
-    /// `node init` on a directory with files that are not ours.
+    /// `node init` was run on a directory with files that are not ours.
     #[error(
         "{} is not empty, and holds no node ({found} is in the way); \
          choose another --data-dir, or empty this one", .dir.display()
@@ -37,7 +37,7 @@ pub enum Error {
         /// One of the entries.
         found: String,
     },
-    /// `node start` where no node is.
+    /// `node start` was run on a directory that holds no node.
     #[error(
         "{} holds no node; make a new cluster with: purlin node init --data-dir {}; or let this \
          machine join one: purlin node join --seed HOST:PORT --data-dir {}",
@@ -47,7 +47,7 @@ pub enum Error {
         /// The directory.
         dir: PathBuf,
     },
-    /// `node start` where a join did not come to its end.
+    /// `node start` was run on a directory whose join is unfinished.
     #[error(
         "the join of {} did not come to its end; go on with: purlin node join --seed HOST:PORT \
          --data-dir {}",
@@ -104,7 +104,7 @@ pub enum Error {
     DirNotUsable {
         /// The directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
@@ -126,7 +126,7 @@ pub enum Error {
         address: String,
         /// The flag that sets it.
         flag: &'static str,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
@@ -141,10 +141,10 @@ pub enum Error {
     NoSeedResponds {
         /// Each seed, with the result of asking it.
         tried: String,
-        /// How long it was tried.
+        /// How long the seeds were tried.
         waited_s: u64,
     },
-    /// What answers at a seed's address is no node.
+    /// The program at a seed's address is not a Purlin node.
     #[error("{0}; --seed takes the rpc address of a running node, as its `ready` line names it")]
     BadSeed(String),
     /// The seed's release and this one have no protocol in common.
@@ -171,14 +171,14 @@ pub enum Error {
     /// The flags or files that secure the node cannot work.
     #[error("{cause}; {advice}")]
     Misuse { cause: String, advice: &'static str },
-    /// `node init` where a seed belongs to a cluster.
+    /// `node init` was run, but a seed already belongs to a cluster.
     #[error(
         "the node at {seed} belongs to cluster {cluster_id} already, and a second cluster would be \
          made beside it; let this machine join: purlin node join --seed {seed} --data-dir {}; if a \
          second cluster is meant, leave that node out of --seed (PURLIN_SEED)", shell_word(.dir.display())
     )]
     ClusterExists {
-        /// Who answered.
+        /// The seed that responded.
         seed: String,
         /// Its cluster.
         cluster_id: ClusterId,
@@ -188,7 +188,7 @@ pub enum Error {
     /// The cluster refuses the node.
     #[error("the cluster at {seed} does not let this node in: {reason}")]
     NotAdmitted {
-        /// Who said it.
+        /// The seed that refused the node.
         seed: String,
         /// The reason for the refusal, with its remedy.
         reason: String,
@@ -201,7 +201,7 @@ pub enum Error {
     OtherClusterSeed {
         /// The directory.
         dir: PathBuf,
-        /// Who answered.
+        /// The seed that responded.
         seed: String,
         /// The directory's cluster.
         ours: ClusterId,
@@ -239,7 +239,7 @@ pub enum Error {
     System {
         /// What was asked for.
         what: &'static str,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },

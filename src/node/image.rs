@@ -87,8 +87,8 @@ pub fn own_address() -> Option<HostPort> {
 
 /// Where this container reaches its node's admin port. Outside the image, it is the default address.
 pub fn own_admin_address() -> HostPort {
-    let found = is_inside().then(|| Plan::with_settings(&NodeFlags::default()).ok()).flatten();
-    found.map(|(_, resolved)| reachable(resolved.config.admin)).unwrap_or_else(|| {
+    let inspected = is_inside().then(|| Plan::with_settings(&NodeFlags::default()).ok()).flatten();
+    inspected.map(|(_, resolved)| reachable(resolved.config.admin)).unwrap_or_else(|| {
         HostPort::parse(config::ADMIN_ADDRESS_DEFAULT)
             .expect("invariant: the default is an address")
     })
@@ -100,10 +100,10 @@ fn reachable(bound: HostPort) -> HostPort {
 
 /// The data directories that Kafka's variables and files name.
 fn kafka_log_dirs() -> Vec<PathBuf> {
-    let named = KAFKA_DIR_VARIABLES
+    let dirs = KAFKA_DIR_VARIABLES
         .into_iter()
         .find_map(|name| std::env::var(name).ok())
         .unwrap_or_default();
-    let named = purlin_settings::entries(&named).map(PathBuf::from);
-    named.chain(KafkaFiles::find().log_dirs()).collect()
+    let dirs = purlin_settings::entries(&dirs).map(PathBuf::from);
+    dirs.chain(KafkaFiles::find().log_dirs()).collect()
 }

@@ -197,7 +197,7 @@ impl RunningNode {
             }
         });
         {
-            let _inside = self.control.enter();
+            let _runtime_guard = self.control.enter();
             spawn::spawn("second signal", async move {
                 let name = signals.next().await;
                 purlin_base::warn!(
@@ -234,9 +234,9 @@ impl RunningNode {
         parts.vitals.enter(Phase::Stopping);
         // A removed node skips the handover: it leads nothing, and would serve stale metadata
         // meanwhile.
-        let is_member = parts.broker.status().borrow().gone.is_none();
-        let is_saving = can_hand_over && is_member;
-        let leaving = leave(&parts, has_served && is_member, is_saving);
+        let is_member = parts.broker.status().borrow().exit_reason.is_none();
+        let should_upload = can_hand_over && is_member;
+        let leaving = leave(&parts, has_served && is_member, should_upload);
         // The HTTP port's requests in progress need everything that is stopped below.
         let (flush_deadline, ()) =
             control.block_on(async { tokio::join!(leaving, parts.http.stop()) });
@@ -295,16 +295,16 @@ impl RunningNode {
 
 /// Moves the leaderships away, and then uploads. Others lead before the clients are sent away, so that
 /// those have somewhere to go. Returns the deadline for uploads, if this node has a bucket.
-async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant> {
+async fn leave(parts: &Parts, may_lead: bool, should_upload: bool) -> Option<Instant> {
     let image = parts.metadata.image();
     let uses_bucket = parts.extensions.tiering.bucket().is_some()
         || image.topics().any(|topic| image.uses_bucket(topic));
     let upload =
-        watch::Sender::new(if is_saving && uses_bucket { Upload::Held } else { Upload::Over });
+        watch::Sender::new(if should_upload && uses_bucket { Upload::Held } else { Upload::Finished });
     let hand_over = async {
         if Mutant::UploadBeforeHandover.is_active() {
             handover::release(&upload);
-            let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Over).await;
+            let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Finished).await;
         }
         if may_lead {
             handover::leave(&parts.broker, &parts.reconciler, &parts.quorum, &upload).await;
@@ -319,7 +319,7 @@ async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant
         if has_bucket {
             flush_to_bucket(parts, deadline).await;
         }
-        upload.send_replace(Upload::Over);
+        upload.send_replace(Upload::Finished);
         has_bucket.then_some(deadline)
     };
     tokio::join!(hand_over, save).1
@@ -412,11 +412,11 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
             }
         }
     });
-    let (found, mut failures) = closed.into_inner();
+    let (checkpoints, mut failures) = closed.into_inner();
     if let Err(error) = reconciler.shared.clear_wal() {
         failures.push(error.to_string());
     }
-    if let Err(error) = reconciler.save_checkpoints(&found) {
+    if let Err(error) = reconciler.save_checkpoints(&checkpoints) {
         failures.push(error.to_string());
     }
     if reconciler.failed_count() > 0 {

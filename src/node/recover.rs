@@ -63,7 +63,7 @@ pub struct Plan {
     adoptions: Vec<Adoption>,
 }
 
-/// One topic's partitions, by [`Fate`].
+/// One topic's partitions, grouped by whether their records are kept, stale or lost.
 #[derive(Debug, Serialize)]
 pub struct TopicPlan {
     pub topic: String,
@@ -107,10 +107,10 @@ impl Stopped {
         let raft = data_dir::raft_dir(&self.root);
         let state = data_dir::state_dir(&self.root);
         let elsewhere = "recover on another survivor, or restore a backup";
-        let found = Survivor::read(&*self.disk, &raft, &state, &self.identity)
+        let survivor = Survivor::read(&*self.disk, &raft, &state, &self.identity)
             .map_err(|error| Refused(error, elsewhere.to_owned()))?;
-        match found.state().node(self.identity.node_id) {
-            Some(node) if !node.removed => Ok(found),
+        match survivor.state().node(self.identity.node_id) {
+            Some(node) if !node.removed => Ok(survivor),
             Some(node) => {
                 refused(format!("node {} was removed from the cluster", node.id), elsewhere)
             }
@@ -123,22 +123,22 @@ impl Stopped {
     /// first.
     pub async fn plan(
         &self,
-        found: &Survivor,
+        survivor: &Survivor,
         keep: &[NodeId],
         verify: Option<&dyn Fn(&TopicPartition)>,
     ) -> Result<Plan, Refused> {
         let own = self.identity.node_id;
-        let members = self.members(found, keep)?;
-        let running = self.poll_members(found).await?;
+        let members = self.members(survivor, keep)?;
+        let running = self.poll_members(survivor).await?;
         let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect_tree();
         survivors.insert(own);
         let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
         // A sole voter may recover although it is a quorum. It has no other way to give up a lost
         // node that held a partition's only replica.
-        let sole_voter_drops = found.voters() == Tree::of([own]) && survivors != members;
-        if found.is_quorum(votes) && !sole_voter_drops {
+        let sole_voter_drops = survivor.voters() == Tree::of([own]) && survivors != members;
+        if survivor.is_quorum(votes) && !sole_voter_drops {
             let voters: BTreeSet<NodeId> =
-                found.voters().intersection(&survivors).copied().collect_tree();
+                survivor.voters().intersection(&survivors).copied().collect_tree();
             return refused(
                 format!(
                     "no recovery is needed: the surviving voters ({}) are a quorum",
@@ -154,14 +154,14 @@ impl Stopped {
             );
         }
         let corrupt = verify.map(|show| self.corrupt_logs(show)).transpose()?.unwrap_or_default();
-        Ok(self.plan_for(found, &members, survivors, &corrupt))
+        Ok(self.plan_for(survivor, &members, survivors, &corrupt))
     }
 
     /// The members that this node knows, which must include those to `keep`.
-    fn members(&self, found: &Survivor, keep: &[NodeId]) -> Result<BTreeSet<NodeId>, Refused> {
+    fn members(&self, survivor: &Survivor, keep: &[NodeId]) -> Result<BTreeSet<NodeId>, Refused> {
         let own = self.identity.node_id;
         let members: BTreeSet<NodeId> =
-            found.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect_tree();
+            survivor.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect_tree();
         match keep.iter().find(|id| !members.contains(id)) {
             Some(unknown) => refused(
                 format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
@@ -173,20 +173,20 @@ impl Stopped {
 
     fn plan_for(
         &self,
-        found: &Survivor,
+        survivor: &Survivor,
         members: &BTreeSet<NodeId>,
         survivors: BTreeSet<NodeId>,
         corrupt: &BTreeSet<TopicPartition>,
     ) -> Plan {
         let own = self.identity.node_id;
-        let state = found.state();
-        let (metadata_term, metadata_index) = found.position();
+        let state = survivor.state();
+        let (metadata_term, metadata_index) = survivor.position();
         Plan {
             node: own,
             cluster: self.identity.cluster_id.to_string(),
             metadata_term,
             metadata_index,
-            metadata_faults: found.faults.clone(),
+            metadata_faults: survivor.faults.clone(),
             removed: members.difference(&survivors).copied().collect(),
             restores_replication: true,
             corrupt: corrupt.iter().map(ToString::to_string).collect(),
@@ -201,8 +201,8 @@ impl Stopped {
     }
 
     /// Adds the uploads that this node has missed to the plan.
-    pub async fn read_bucket(&self, found: &Survivor, plan: &mut Plan, instance_credentials: bool) {
-        let state = found.state();
+    pub async fn read_bucket(&self, survivor: &Survivor, plan: &mut Plan, instance_credentials: bool) {
+        let state = survivor.state();
         let Some(url) = remote_url::in_force(state) else { return };
         let prefix = state.bucket().prefix(self.identity.cluster_id);
         let options = ConnectOptions {
@@ -230,15 +230,15 @@ impl Stopped {
     }
 
     /// Asks every other member at its last known address. Silent ones are left out.
-    async fn poll_members(&self, found: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
+    async fn poll_members(&self, survivor: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
         let MetaProperties { node_id, cluster_id, .. } = self.identity;
         let incarnation = IncarnationId(rng::id_bytes());
-        let own = Own { cluster_id, node_id, incarnation, rpc: self.address(found) };
+        let own = Own { cluster_id, node_id, incarnation, rpc: self.address(survivor) };
         let pool = Pool::with_trust(own, self.trust.clone());
         let is_other = |node: &&Arc<Node>| !node.removed && node.id != node_id;
-        let others: Vec<_> = found.state().nodes().filter(is_other).collect();
+        let others: Vec<_> = survivor.state().nodes().filter(is_other).collect();
         let responses =
-            join_all(others.iter().map(|node| found.compare(&pool, node.id, &node.rpc)));
+            join_all(others.iter().map(|node| survivor.compare(&pool, node.id, &node.rpc)));
         let mut running = BTreeMap::new();
         for (node, response) in others.iter().zip(responses.await) {
             match response {
@@ -261,8 +261,8 @@ impl Stopped {
                 }
                 // A node that runs must not be given up for lost because TLS fails.
                 Err(error @ purlin_rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
-                    let found = purlin_rpc::identify(&node.rpc, None).await;
-                    if found.is_ok_and(|identity| {
+                    let identified = purlin_rpc::identify(&node.rpc, None).await;
+                    if identified.is_ok_and(|identity| {
                         (identity.cluster_id, identity.node_id) == (cluster_id, node.id)
                     }) {
                         let next = format!("stop node {0}, and add --keep {0}", node.id);
@@ -275,8 +275,8 @@ impl Stopped {
         Ok(running)
     }
 
-    fn address(&self, found: &Survivor) -> String {
-        found.state().node(self.identity.node_id).map(|node| node.rpc.clone()).unwrap_or_default()
+    fn address(&self, survivor: &Survivor) -> String {
+        survivor.state().node(self.identity.node_id).map(|node| node.rpc.clone()).unwrap_or_default()
     }
 
     fn corrupt_logs(
@@ -287,7 +287,7 @@ impl Stopped {
             .map_err(|error| Refused(error.to_string(), "check the disk".to_owned()))?;
         let is_corrupt = |name: &&TopicPartition| {
             show(name);
-            !logs.inspect(name).is_ok_and(|found| found.corruption.is_empty())
+            !logs.inspect(name).is_ok_and(|report| report.corruption.is_empty())
         };
         Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect_tree())
     }
@@ -325,14 +325,14 @@ impl Stopped {
     }
 
     /// Carries out a plan, and returns the new cluster id.
-    pub fn recover(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
+    pub fn recover(&self, survivor: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
         let survivors = plan.survivors.iter().copied().chain([plan.node]).collect_tree();
-        let mut state = forced::recover(found.state(), plan.node, &survivors);
+        let mut state = forced::recover(survivor.state(), plan.node, &survivors);
         bucket::catch_up(&mut state, &plan.adoptions);
         let cluster_id = self.identity.cluster_id.next_generation(rng::id_bytes());
         let version = self.version.max(state.metadata_version());
         self.switch(cluster_id, version, None, |dir| {
-            found.write_generation(&self.disk, dir, cluster_id, state)
+            survivor.write_generation(&self.disk, dir, cluster_id, state)
         })?;
         Ok(cluster_id)
     }
@@ -340,7 +340,7 @@ impl Stopped {
     /// The id of the cluster at `seed`, which is a node that was recovered or separated.
     async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
         match purlin_rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
-            Ok(found) => Ok(found.cluster_id),
+            Ok(identity) => Ok(identity.cluster_id),
             Err(error) => refused(
                 error.to_string(),
                 format!("start the {kind} node first; --seed takes its rpc address"),
@@ -366,7 +366,7 @@ impl Stopped {
     /// Moves this node and its records to the recovered cluster at `seed`, if that kept it.
     pub async fn rejoin(&self, seed: &HostPort, cluster_id: ClusterId) -> Result<(), Refused> {
         // The next start announces the real address, so the old metadata need not be readable.
-        let rpc = self.metadata().map(|found| self.address(&found)).unwrap_or_default();
+        let rpc = self.metadata().map(|survivor| self.address(&survivor)).unwrap_or_default();
         self.move_to(seed, cluster_id, rpc).await
     }
 

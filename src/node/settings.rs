@@ -87,7 +87,7 @@ pub fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
 pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> Resolved {
     let sources = with_image_defaults(read(flags), is_image);
     let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
-    let mut resolved = reviewed(merged, is_secure);
+    let mut resolved = with_cross_checks(merged, is_secure);
     let unusable = remote::unusable(&resolved);
     // This is an error only in a pod, where the chart's check has the nodes' own variables.
     // Elsewhere the service may have variables that this process lacks.
@@ -123,7 +123,7 @@ fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
 }
 
 /// Adds the problems that no single definition shows.
-fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
+fn with_cross_checks(mut resolved: Resolved, is_secure: bool) -> Resolved {
     let dir = &resolved.config.data_dir;
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
     let warnings = ineffective::warnings(&resolved, is_secure);
@@ -174,7 +174,7 @@ pub fn serve(
         Some(dir) if or_start && data_dir::holds_node(&dir)? => StartMode::Start,
         _ => mode,
     };
-    let mut resolved = reviewed(
+    let mut resolved = with_cross_checks(
         with_known_keys(|known| sources.resolve(mode, known)),
         security.requests_security(),
     );
@@ -199,9 +199,9 @@ pub fn serve(
         let reloader = Reloader { flags, is_image, file, data_dir, running, reconciler, metadata };
         spawn::spawn("reload", reloader.run(hangups));
     })
-    .inspect_err(|end| {
-        secure::forget_password_if_removed(&root, end);
-        Pod::of(&root).iter().for_each(|pod| pod.clear_if_removed(end));
+    .inspect_err(|exit_error| {
+        secure::forget_password_if_removed(&root, exit_error);
+        Pod::of(&root).iter().for_each(|pod| pod.clear_if_removed(exit_error));
     })
 }
 
@@ -211,7 +211,7 @@ fn listen_for_hangups() -> Result<Signal, Error> {
     let refused = |error| Error::System { what: "signal handlers", error };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(refused)?;
-    let _inside = runtime.enter();
+    let _runtime_guard = runtime.enter();
     signal(SignalKind::hangup()).map_err(refused)
 }
 

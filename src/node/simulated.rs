@@ -17,7 +17,7 @@ use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::version::VersionGate;
-use purlin_base::types::{
+use purlin_base::types::{PartitionId, 
     BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TopicId,
     TopicPartition,
 };
@@ -96,7 +96,7 @@ impl Host {
                 failed: Default::default(),
                 checkpoints: Default::default(),
                 departures: Default::default(),
-                turn: Default::default(),
+                deferred_work: Default::default(),
             }
         });
         let image = image_of(state);
@@ -140,10 +140,10 @@ impl Host {
     /// Takes the response to [`Self::proposal`], or `None` if the outcome is indeterminate.
     pub fn proposed(&mut self, response: Option<Response>) {
         let Some(request) = self.requests.pop_front() else { return };
-        let fate = response.map_or(ProposalOutcome::Unknown, ProposalOutcome::Responded);
+        let outcome = response.map_or(ProposalOutcome::Unknown, ProposalOutcome::Responded);
         self.reconciler.controller_requests.completed(
             request,
-            fate,
+            outcome,
             &self.reconciler.table,
             &self.image,
         );
@@ -193,15 +193,15 @@ impl Host {
     pub fn close(self) -> Result<(), purlin_storage::Error> {
         let can_stop_cleanly = self.reconciler.can_stop_cleanly(false) == Some(true);
         self.reconciler.record_promised();
-        let mut found = BTreeMap::new();
+        let mut checkpoints = BTreeMap::new();
         for partition in self.reconciler.table.all() {
             let closed = partition
                 .close()
                 .map_err(|error| purlin_storage::Error::Failed(error.to_string()))?;
-            found.extend(closed.map(|closed| (partition.topic_partition().clone(), closed)));
+            checkpoints.extend(closed.map(|closed| (partition.topic_partition().clone(), closed)));
         }
         self.reconciler.shared.clear_wal()?;
-        self.reconciler.save_checkpoints(&found)?;
+        self.reconciler.save_checkpoints(&checkpoints)?;
         if self.unopened_count() > 0 || !can_stop_cleanly {
             return Ok(());
         }
@@ -262,13 +262,13 @@ impl Fetchers for Outbox {
 impl Notices for Outbox {
     fn isr_wanted(&self, name: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
         self.queue_for_controller(|controller_requests| {
-            controller_requests.isr((topic_id, name.partition), proposal)
+            controller_requests.isr(PartitionId::new(topic_id, name.partition), proposal)
         });
     }
 
     fn storage_failed(&self, name: &TopicPartition, topic_id: TopicId, _: &str) {
         self.queue_for_controller(|controller_requests| {
-            controller_requests.failed((topic_id, name.partition))
+            controller_requests.failed(PartitionId::new(topic_id, name.partition))
         });
     }
 

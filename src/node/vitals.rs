@@ -53,13 +53,13 @@ pub(super) enum DiskFault {
 /// What the background checks last found.
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
-    found: Mutex<Found>,
+    results: Mutex<CheckResults>,
     /// Held during a partition scan, so that a hung disk blocks one thread at most.
     pub(super) scan: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Found {
+pub(super) struct CheckResults {
     pub(super) disk: Option<DiskFault>,
     pub(super) slow_sync_ms: Option<u64>,
     pub(super) usable_bytes: u64,
@@ -69,8 +69,8 @@ pub(super) struct Found {
 }
 
 impl Conditions {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Found> {
-        self.found.lock()
+    pub(super) fn lock(&self) -> MutexGuard<'_, CheckResults> {
+        self.results.lock()
     }
 
     /// The mean time of a sync, if the disk counts as slow.

@@ -1,7 +1,8 @@
 //! The files of a directory's [`AddressRecord`]: `address`, and `barred`.
 //!
-//! Older releases ignore both. `barred` counts by its existence, so no corruption lifts a bar, and a
-//! full disk can store one.
+//! A barred directory may be a copy of another node's, and must not start. Older releases ignore
+//! both files. Only the existence of `barred` counts, so corruption cannot lift the ban, and a full
+//! disk can still store it.
 
 use super::reserve;
 use purlin_base::env::disk::{Disk, OpenMode};
@@ -33,18 +34,18 @@ pub(crate) fn read_start_ban(disk: &dyn Disk, root: &Path) -> io::Result<Option<
     Ok(disk.exists(&path)?.then(evidence))
 }
 
-/// Stores `record` in the two files. `evidence` is the reason for a bar.
+/// Stores `record` in the two files. `evidence` is the reason for a start ban.
 pub(crate) fn save(
     disk: &dyn Disk,
     root: &Path,
     record: &AddressRecord<String>,
     evidence: &str,
 ) -> io::Result<()> {
-    // The bar comes first, because it matters more if only one write succeeds.
+    // The ban comes first, because it matters more if only one write succeeds.
     if record.is_barred() {
         let path = root.join(BARRED);
         replace_small(disk, &path, format!("{evidence}\n").as_bytes())
-            .or_else(|_| empty(disk, root, BARRED))
+            .or_else(|_| write_empty(disk, root, BARRED))
             // Some file systems need space even for an empty file, but not to rename one.
             .or_else(|_| reserve::give_up(disk, root, &path))?;
     } else {
@@ -55,19 +56,19 @@ pub(crate) fn save(
             let text = format!("{ADDRESS_PREFIX}{stored}\n");
             let written = replace_small(disk, &root.join(ADDRESS), text.as_bytes());
             written.or_else(
-                |error| if stored.is_empty() { empty(disk, root, ADDRESS) } else { Err(error) },
+                |error| if stored.is_empty() { write_empty(disk, root, ADDRESS) } else { Err(error) },
             )
         }
         None => Ok(()),
     }
 }
 
-fn empty(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<()> {
+fn write_empty(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<()> {
     disk.open(&root.join(name), OpenMode::CreateOrTruncate)?.sync_data()?;
     disk.sync_dir(root)
 }
 
-/// Removes the bar, and returns whether there was one.
+/// Removes the start ban, and returns whether there was one.
 pub(crate) fn remove_start_ban(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
     remove(disk, root, BARRED)
 }

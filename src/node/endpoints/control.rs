@@ -62,8 +62,8 @@ impl ControlHandler for ControlService {
     }
 
     async fn login(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        let is_open = || Declined("this node is not secure".to_owned());
-        self.admin_file.as_ref().ok_or_else(is_open)?.serve_peer(&request).await
+        let not_secure = || Declined("this node is not secure".to_owned());
+        self.admin_file.as_ref().ok_or_else(not_secure)?.serve_peer(&request).await
     }
 
     async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

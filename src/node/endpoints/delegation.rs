@@ -13,12 +13,13 @@ use purlin_security::tls::Pipe;
 use std::io;
 use std::sync::Arc;
 
-struct AsCaller {
+/// Opens connections to nodes that act with one caller's session.
+struct DelegatingDialer {
     handles: Arc<Handles>,
     caller: Session,
 }
 
-impl AsCaller {
+impl DelegatingDialer {
     /// The node that advertises `address` on the caller's listener. Live nodes are preferred,
     /// because a dead one may have had the same address.
     fn node_at(&self, address: &Address) -> Option<NodeId> {
@@ -26,18 +27,18 @@ impl AsCaller {
             return Delegated::node_of(&address.host);
         }
         let image = self.handles.metadata.image();
-        let found = image.brokers().filter(|broker| {
+        let matching = image.brokers().filter(|broker| {
             advertised::endpoint(image.state(), broker, &self.caller.listener).is_some_and(
                 |endpoint| endpoint.host == address.host && endpoint.port == address.port,
             )
         });
-        found
+        matching
             .map(|broker| broker.id)
             .max_by_key(|id| (*id == self.handles.node, image.is_alive(*id)))
     }
 }
 
-impl Dialer for AsCaller {
+impl Dialer for DelegatingDialer {
     fn dial<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, io::Result<Pipe>> {
         Box::pin(async move {
             let node = self
@@ -55,7 +56,7 @@ pub(crate) fn connect(
     options: ClusterOptions,
 ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>> {
     let bootstrap = vec![Address::new(Delegated::host_of(handles.node), 0)];
-    let dialer = Box::new(AsCaller { handles: Arc::clone(handles), caller: caller.clone() });
+    let dialer = Box::new(DelegatingDialer { handles: Arc::clone(handles), caller: caller.clone() });
     Box::pin(Cluster::connect_with(
         ClusterOptions { bootstrap, ..options },
         security::delegated(dialer),

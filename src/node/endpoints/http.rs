@@ -39,7 +39,7 @@ const BUDGET_BYTES_PER_CONNECTION: u64 = 96 * 1024;
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
 /// How long health reports that a client found the port full.
-const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
+const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(60);
 
 /// A node's HTTP service. Its port is only started when a listener opens or another node forwards a
 /// request.
@@ -118,7 +118,7 @@ impl Gateway {
         let Some(bound) = listeners.http.take() else { return Ok(()) };
         let guard = web_ports::HTTP.guard(config, listeners, trust, bound.address)?;
         self.address.get_or_init(|| bound.address);
-        let _inside = self.node.handles.peers.data().enter();
+        let _runtime_guard = self.node.handles.peers.data().enter();
         let port = Arc::clone(self.port());
         spawn::spawn("http certificates", async move {
             let serving = async {
@@ -153,22 +153,22 @@ impl Gateway {
     pub(crate) fn export_metrics(&self, out: &mut Page) {
         let Some(port) = self.port.get() else { return };
         let open = self.node.delegated.sockets();
-        let (most, _) = self.node.connection_caps(None);
+        let (connections_max, _) = self.node.connection_caps(None);
         out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
-        out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", most);
+        out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", connections_max);
         port.export_metrics(out);
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
-        port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
-        let (total, each) = self.node.connection_caps(None);
+        port.last_refusal().filter(|at| at.elapsed() < REFUSAL_REPORT_TIME)?;
+        let (total, per_address) = self.node.connection_caps(None);
         Some(codes::HTTP_REFUSING.finding(format!(
             "the HTTP port refuses clients: it may have {total} connections, {} of them from one \
              address; spread the clients over more nodes, or raise the lowest of \
              purlin.http.max.connections, max.connections.per.ip, the open file limit and \
              purlin.memory.bytes",
-            each.min(total)
+            per_address.min(total)
         )))
     }
 }

@@ -1,4 +1,4 @@
-//! Gives writes over HTTP the topics' rules, schema validation, and turns in the decoding pool.
+//! Provides topic rules, schema validation and access to the decoding pool for writes over HTTP.
 
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
@@ -21,14 +21,14 @@ pub(crate) struct LocalTopics {
     pools: Arc<Pools>,
     logs: Arc<Shared>,
     registry: OnceLock<Arc<Registry>>,
-    resolved: Mutex<Resolved>,
+    resolved: Mutex<RulesCache>,
 }
 
 /// The topics that were written to since the metadata or the settings last changed.
 #[derive(Default)]
-struct Resolved {
+struct RulesCache {
     /// The counts of applied metadata entries and of settings reloads for which `rules` is valid.
-    basis: (u64, u64),
+    valid_for: (u64, u64),
     rules: HashMap<Arc<str>, Arc<TopicRules>>,
 }
 
@@ -84,9 +84,9 @@ impl Topics for LocalTopics {
     fn rules(&self, name: &str) -> Option<Arc<TopicRules>> {
         let node = &self.node;
         let image = node.metadata.image();
-        let basis = (image.applied_count(), node.config.reload_count());
+        let valid_for = (image.applied_count(), node.config.reload_count());
         let mut resolved = self.resolved.lock();
-        if std::mem::replace(&mut resolved.basis, basis) != basis {
+        if std::mem::replace(&mut resolved.valid_for, valid_for) != valid_for {
             resolved.rules.clear();
         }
         if let Some(rules) = resolved.rules.get(name) {
@@ -119,9 +119,9 @@ impl Topics for LocalTopics {
                 && let Some(rules) = Validation::of(image.state(), &topic.name)
                 && let Some(registry) = self.registry.get()
             {
-                let any = TopicPartition::new(topic.name.clone(), PartitionIndex(0));
+                let any_partition = TopicPartition::new(topic.name.clone(), PartitionIndex(0));
                 let decoder = self.pools.decoder(owner);
-                registry.validate(&any, rules, batch, decoder).await.map_err(fault)?;
+                registry.validate(&any_partition, rules, batch, decoder).await.map_err(fault)?;
             }
             Ok(())
         })

@@ -32,13 +32,13 @@ const KAFKA_DIRS: [&str; 3] = ["/var/lib/kafka/data", "/bitnami/kafka", "/kafka"
 const SUBDIRECTORY: &str = "purlin";
 
 /// What a volume may hold without being in use: Bitnami's image takes its settings from `config`.
-const HARMLESS: [&str; 3] = [SUBDIRECTORY, "lost+found", "config"];
+const IGNORED_ENTRIES: [&str; 3] = [SUBDIRECTORY, "lost+found", "config"];
 
 /// The volumes that outlast the container.
 #[derive(Debug)]
 pub(super) struct Volumes {
-    own: PathBuf,
-    is_own_lasting: bool,
+    default_dir: PathBuf,
+    is_default_persistent: bool,
     /// Kafka's data directories, the likeliest first.
     kafka: Vec<PathBuf>,
     /// Every mount point.
@@ -54,16 +54,16 @@ pub(super) struct Choice {
 }
 
 impl Volumes {
-    /// Finds the mounted volumes. `named` are the data directories in Kafka's settings.
-    pub(super) fn find(named: Vec<PathBuf>) -> Self {
+    /// Finds the mounted volumes. `configured` are the data directories in Kafka's settings.
+    pub(super) fn find(configured: Vec<PathBuf>) -> Self {
         let mounts = Mounts::read();
         let all = mounts.lasting_points();
         let exact = MOUNT_POINTS.into_iter().map(PathBuf::from).filter(|dir| all.contains(dir));
-        let mut kafka = named;
+        let mut kafka = configured;
         kafka.extend(exact.chain(KAFKA_DIRS.map(PathBuf::from)));
         kafka.retain(|dir| mounts.is_lasting(dir));
-        let own = PathBuf::from(DATA_DIR);
-        Self { is_own_lasting: mounts.is_lasting(&own), own, kafka, all }
+        let default_dir = PathBuf::from(DATA_DIR);
+        Self { is_default_persistent: mounts.is_lasting(&default_dir), default_dir, kafka, all }
     }
 
     /// Chooses the data directory. An existing node keeps its directory.
@@ -71,25 +71,25 @@ impl Volumes {
     /// # Errors
     /// Why a new node's data would be lost with the container, and what to do.
     pub(super) fn choose(&self, given: Option<PathBuf>) -> Result<Choice, String> {
-        let at = self.own.display();
+        let default_path = self.default_dir.display();
         let plain = |dir| Ok(Choice { dir, warning: None });
-        let own = |warning| Ok(Choice { dir: self.own.clone(), warning });
-        let is_taken = data_dir::has_begun(&self.own);
+        let default_dir = |warning| Ok(Choice { dir: self.default_dir.clone(), warning });
+        let default_has_node = data_dir::has_begun(&self.default_dir);
         if let Some(given) = given {
             // Earlier images ignored this setting, and so have the node in their own volume.
-            if given != self.own && is_taken && !data_dir::has_begun(&given) {
+            if given != self.default_dir && default_has_node && !data_dir::has_begun(&given) {
                 let given = given.display();
-                return own(Some(format!(
-                    "ignoring the data directory {given}, because the node is in {at}"
+                return default_dir(Some(format!(
+                    "ignoring the data directory {given}, because the node is in {default_path}"
                 )));
             }
             return plain(given);
         }
-        if is_taken {
-            return own(self.kafka.first().filter(|_| !self.is_own_lasting).map(|volume| {
+        if default_has_node {
+            return default_dir(self.kafka.first().filter(|_| !self.is_default_persistent).map(|volume| {
                 format!(
-                    "the node stays in {at}, and does not use the volume at {}; its data is lost \
-                     with the container unless you copy it to a volume, and mount that at {at}",
+                    "the node stays in {default_path}, and does not use the volume at {}; its data is lost \
+                     with the container unless you copy it to a volume, and mount that at {default_path}",
                     volume.display()
                 )
             }));
@@ -98,11 +98,11 @@ impl Volumes {
         if let Some(dir) = candidates.find(|dir| data_dir::has_begun(dir)) {
             return plain(dir);
         }
-        if self.is_own_lasting {
-            return own(None);
+        if self.is_default_persistent {
+            return default_dir(None);
         }
         let (volume, problem) = match self.kafka.first() {
-            Some(volume) => match obstacle(volume) {
+            Some(volume) => match unusable_reason(volume) {
                 Some(problem) => (volume, problem),
                 None => return plain(volume.join(SUBDIRECTORY)),
             },
@@ -117,12 +117,12 @@ impl Volumes {
                         ),
                     )
                 }
-                None => return own(None),
+                None => return default_dir(None),
             },
         };
         Err(format!(
             "data there is lost with the container, and the volume at {} {problem}, or mount a \
-             volume at {at}; to run without a volume, set PURLIN_DATA_DIR={at}",
+             volume at {default_path}; to run without a volume, set PURLIN_DATA_DIR={default_path}",
             volume.display()
         ))
     }
@@ -132,12 +132,12 @@ fn is_empty(dir: &Path) -> bool {
     RealDisk.list(dir).is_ok_and(|entries| entries.iter().all(|entry| entry.name == "lost+found"))
 }
 
-/// Why a new node cannot keep its data on a volume that was mounted for Kafka, and a cure.
-fn obstacle(volume: &Path) -> Option<String> {
+/// Why a new node cannot keep its data on a volume that was mounted for Kafka, and the remedy.
+fn unusable_reason(volume: &Path) -> Option<String> {
     // A new volume is filled with the image's empty `data`, which is a mount point itself.
-    let is_harmless =
-        |name: &str| HARMLESS.contains(&name) || (name == "data" && is_empty(&volume.join(name)));
-    if !RealDisk.list(volume).unwrap_or_default().iter().all(|entry| is_harmless(&entry.name)) {
+    let is_ignored =
+        |name: &str| IGNORED_ENTRIES.contains(&name) || (name == "data" && is_empty(&volume.join(name)));
+    if !RealDisk.list(volume).unwrap_or_default().iter().all(|entry| is_ignored(&entry.name)) {
         return Some(
             "holds Kafka's files, which are left alone; replace it with an empty one".to_owned(),
         );
@@ -152,14 +152,14 @@ fn obstacle(volume: &Path) -> Option<String> {
 /// Whether a volume at a path that no image defines holds a broker's data, or waits for it.
 fn seems_meant_for_data(volume: &Path) -> bool {
     let path = volume.to_string_lossy();
-    let is_named_so =
+    let has_data_name =
         path.ends_with("data") || ["kafka", "kraft"].iter().any(|word| path.contains(word));
     let is_for_other_files = ["/etc", "/var/log", "/run"].iter().any(|dir| volume.starts_with(dir))
         || ["secret", "cert", "conf", "backup"].iter().any(|word| path.contains(word));
     let holds_broker = |dir: &Path| RealDisk.exists(&dir.join("meta.properties")).unwrap_or(false);
     holds_broker(volume)
         || holds_broker(&volume.join(SUBDIRECTORY))
-        || (is_named_so && !is_for_other_files && is_empty(volume))
+        || (has_data_name && !is_for_other_files && is_empty(volume))
 }
 
 #[cfg(test)]
@@ -172,8 +172,8 @@ mod tests {
         let at = |path: &str| root.path().join(path);
         files.iter().for_each(|file| RealDisk.create_dir_all(&at(file)).unwrap());
         let mut volumes = Volumes {
-            own: at("own"),
-            is_own_lasting: false,
+            default_dir: at("own"),
+            is_default_persistent: false,
             kafka: vec![at("kafka")],
             all: vec![at("kafka")],
         };
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_volume_at_the_images_own_directory_takes_a_new_node() {
-        let mount = |volumes: &mut Volumes| volumes.is_own_lasting = true;
+        let mount = |volumes: &mut Volumes| volumes.is_default_persistent = true;
         assert_eq!(choose(&["kafka/meta.properties"], None, mount), "own: ");
         assert_eq!(choose(&["kafka/purlin/joining"], None, mount), "kafka/purlin: ");
     }

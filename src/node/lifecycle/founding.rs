@@ -38,37 +38,36 @@ pub(crate) struct FounderPorts {
 /// Returns once this node may found a cluster, however long that takes. The last `uncounted` seeds
 /// are asked too, but the majority does not include them.
 ///
-/// # Errors
-/// When a seed is a member of a cluster, or no node at all: that one could never answer.
+/// # Errors When a seed is a member of a cluster, or is not a Purlin node.
 pub(crate) async fn await_majority(
     config: &NodeConfig,
     uncounted: usize,
-    lobby: FounderPorts,
+    founder_ports: FounderPorts,
 ) -> Result<(), Error> {
     let started = Instant::now();
     let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_found: true };
-    let mut tally = Tally::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
+    let mut vote = FounderVote::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
     // A refusal comes before systemd is told of the start, so that `systemctl start` fails.
     let mut responses = query_all(own, config).await?;
-    if tally.permits(&responses) {
+    if vote.permits(&responses) {
         return Ok(());
     }
-    drop(listen(&config.kafka, "kafka", lobby.ports).await?);
-    let rpc = listen(&config.rpc, "rpc", lobby.ports).await?;
-    let admin = listen(&config.admin, "admin", lobby.ports).await?;
-    (lobby.bound)();
+    drop(listen(&config.kafka, "kafka", founder_ports.ports).await?);
+    let rpc = listen(&config.rpc, "rpc", founder_ports.ports).await?;
+    let admin = listen(&config.admin, "admin", founder_ports.ports).await?;
+    (founder_ports.bound)();
     let data = tokio::runtime::Handle::current();
     let probes = Arc::new(Probes { started, data, stage: STAGE, sources: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
     let host = config.admin.host.clone();
     let responding =
-        join(own.respond(&rpc.socket), admin::serve(admin.socket, host, lobby.guard, probes, stop));
+        join(own.respond(&rpc.socket), admin::serve(admin.socket, host, founder_ports.guard, probes, stop));
     let querying = async {
-        let mut reminded: Option<Instant> = None;
-        while !tally.permits(&responses) {
-            if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
+        let mut last_logged_at: Option<Instant> = None;
+        while !vote.permits(&responses) {
+            if last_logged_at.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
                 log_waiting(&config.seeds, &responses);
-                reminded = Some(Instant::now());
+                last_logged_at = Some(Instant::now());
             }
             tokio::time::sleep(PAUSE).await;
             responses = query_all(own, config).await?;
@@ -81,7 +80,7 @@ pub(crate) async fn await_majority(
     }
 }
 
-/// A seed that has no cluster, or why it has not answered.
+/// The response of a seed that has no cluster, or the reason why the seed has not responded.
 type SeedResponse = Result<Newcomer, String>;
 
 fn log_waiting(seeds: &[HostPort], responses: &[SeedResponse]) {
@@ -119,7 +118,7 @@ async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedRespons
 
 /// Decides from rounds of answers whether this node may found a cluster.
 #[derive(Debug)]
-struct Tally {
+struct FounderVote {
     own: IncarnationId,
     /// How many of the first seeds count.
     counted: usize,
@@ -128,7 +127,7 @@ struct Tally {
     competing_founders: Vec<usize>,
 }
 
-impl Tally {
+impl FounderVote {
     fn new(own: IncarnationId, counted: usize) -> Self {
         Self { own, counted, competing_founders: Vec::new() }
     }
@@ -192,20 +191,20 @@ mod tests {
             ("5! 1 -", true),
         ] {
             let responses = responses(words);
-            assert_eq!(Tally::new(OWN, responses.len()).permits(&responses), expected, "{words}");
+            assert_eq!(FounderVote::new(OWN, responses.len()).permits(&responses), expected, "{words}");
         }
     }
 
     #[test]
     fn a_seed_that_does_not_count_neither_delays_nor_helps() {
-        assert!(Tally::new(OWN, 0).permits(&responses("- -")));
-        assert!(!Tally::new(OWN, 1).permits(&responses("- 1")));
+        assert!(FounderVote::new(OWN, 0).permits(&responses("- -")));
+        assert!(!FounderVote::new(OWN, 1).permits(&responses("- 1")));
     }
 
     #[test]
     fn of_two_founders_one_waits_even_while_the_other_is_silent() {
-        assert!(Tally::new(OWN, 2).permits(&responses("9! 1")));
-        let mut tally = Tally::new(OWN, 2);
+        assert!(FounderVote::new(OWN, 2).permits(&responses("9! 1")));
+        let mut tally = FounderVote::new(OWN, 2);
         assert!(!tally.permits(&responses("2! 1")));
         assert!(!tally.permits(&responses("- 1")));
         assert!(tally.permits(&responses("3 1")));

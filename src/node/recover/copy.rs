@@ -29,27 +29,27 @@ impl Stopped {
     }
 
     /// Plans a cluster of this copy and the copies of the nodes in `keep`.
-    pub fn plan_separation(&self, found: &Survivor, keep: &[NodeId]) -> Result<Plan, Refused> {
-        if self.is_newly_separated(found) {
+    pub fn plan_separation(&self, survivor: &Survivor, keep: &[NodeId]) -> Result<Plan, Refused> {
+        if self.is_newly_separated(survivor) {
             let cause = format!("this copy is separated already, as {}", self.identity.cluster_id);
             return refused(cause, START_IT);
         }
-        let members = self.members(found, keep)?;
+        let members = self.members(survivor, keep)?;
         let mut survivors = BTreeSet::of([self.identity.node_id]);
         survivors.extend(keep);
-        Ok(self.plan_for(found, &members, survivors, &BTreeSet::new()))
+        Ok(self.plan_for(survivor, &members, survivors, &BTreeSet::new()))
     }
 
     /// Carries out a plan of [`Self::plan_separation`], and returns the new cluster id.
-    pub fn separate(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
+    pub fn separate(&self, survivor: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
         let mut survivors = BTreeSet::of([plan.node]);
         survivors.extend(&plan.survivors);
         let cluster_id = self.identity.cluster_id.separated(rng::id_bytes());
-        let state = forced::separate(found.state(), plan.node, &survivors, cluster_id);
+        let state = forced::separate(survivor.state(), plan.node, &survivors, cluster_id);
         let version = self.version.max(state.metadata_version());
         self.forget_advertised_addresses()?;
         self.switch(cluster_id, version, None, |dir| {
-            found.write_generation(&self.disk, dir, cluster_id, state)
+            survivor.write_generation(&self.disk, dir, cluster_id, state)
         })?;
         Ok(cluster_id)
     }
@@ -65,7 +65,7 @@ impl Stopped {
             );
         }
         // A copy that was separated on its own by mistake has the original's records until it runs.
-        let is_unused = || self.metadata().is_ok_and(|found| self.is_newly_separated(&found));
+        let is_unused = || self.metadata().is_ok_and(|survivor| self.is_newly_separated(&survivor));
         if theirs.is_separated_from(ours) || (theirs.is_separated_like(ours) && is_unused()) {
             return Ok(theirs);
         }
@@ -102,7 +102,7 @@ impl Stopped {
 
     /// Whether the copy was separated and has not registered since, which leaves it without an
     /// address.
-    fn is_newly_separated(&self, found: &Survivor) -> bool {
-        self.address(found).is_empty()
+    fn is_newly_separated(&self, survivor: &Survivor) -> bool {
+        self.address(survivor).is_empty()
     }
 }

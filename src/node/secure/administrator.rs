@@ -30,7 +30,7 @@ const BOOTSTRAP: &str = "bootstrap.servers=";
 const USER: &str = "sasl.username=";
 const PASSWORD: &str = "sasl.password=";
 /// Marks the line that each start updates.
-const FOLLOWS: &str =
+const ADDRESS_MARKER: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
 /// How often the given password is compared with the user's.
@@ -124,14 +124,14 @@ impl AdminFile {
     /// that works, this asks the other nodes for theirs.
     pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
-        let mut borrower = PasswordFetcher::new(peers);
+        let mut fetcher = PasswordFetcher::new(peers);
         let mut had_login = None;
         while self.given.is_some() {
             let image = metadata.image();
             let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
             let has_changed = earlier != known;
             let offered = match had_login {
-                Some(false) => borrower.query(&image).await,
+                Some(false) => fetcher.query(&image).await,
                 _ => None,
             };
             let mut file = self.clone();
@@ -150,7 +150,7 @@ impl AdminFile {
             let checked = spawn::blocking("admin password", check).await;
             (had_login, self) = checked.unwrap_or((had_login, self));
             if had_login == Some(true) {
-                borrower.reset();
+                fetcher.reset();
             }
             pulse::sleep(CHECK_INTERVAL).await;
         }
@@ -233,7 +233,7 @@ impl AdminFile {
 
     fn update_address(&self) -> Result<(), Error> {
         let Ok(bytes) = tls::read_file(&self.path) else { return Ok(()) };
-        let marker = format!("{FOLLOWS}\n{BOOTSTRAP}");
+        let marker = format!("{ADDRESS_MARKER}\n{BOOTSTRAP}");
         let parts = std::str::from_utf8(&bytes).ok().and_then(|text| text.split_once(&marker));
         let Some((before, rest)) = parts else { return Ok(()) };
         let after = rest.split_once('\n').map_or("", |(_, after)| after);
@@ -249,7 +249,7 @@ impl AdminFile {
             .unwrap_or_default();
         Zeroizing::new(format!(
             "# The cluster's administrator, for `purlin --command-config` and `kcat -F`. Keep it secret.\n\
-             {FOLLOWS}\n\
+             {ADDRESS_MARKER}\n\
              {BOOTSTRAP}{bootstrap}\n\
              security.protocol=SASL_SSL\n\
              {ca}\

@@ -10,7 +10,8 @@ use purlin_security::tls::Secret;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// After this many nodes were asked in vain, [`Borrower::query`] asks only once in this many calls.
+/// After this many nodes were asked in vain, [`PasswordFetcher::query`] asks only once in this many
+/// calls.
 const EAGER_REQUESTS: usize = 16;
 
 #[derive(Serialize, Deserialize)]

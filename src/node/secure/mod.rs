@@ -114,7 +114,7 @@ impl Options {
             && !can_join
             && !store::is_secure(&config.data_dir)
         {
-            return Err(misuse("joining a secure cluster needs a credential", GIVE_PASS));
+            return Err(misuse("joining a secure cluster needs a credential", CREDENTIAL_ADVICE));
         }
         let Some(node) =
             self.files.as_ref().map(PeerFiles::node).transpose().map_err(bad_files)?.flatten()
@@ -131,7 +131,7 @@ impl Options {
     }
 }
 
-const GIVE_PASS: &str =
+const CREDENTIAL_ADVICE: &str =
     "add --token with the output of `purlin node token`, or --cluster-secret-file";
 
 /// How the node gets its certificate.
@@ -276,8 +276,8 @@ impl Security {
 
 /// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
 /// a peer, whose word is not enough to delete the CA's key.
-pub(super) fn forget_password_if_removed(dir: &Path, end: &Error) {
-    if matches!(end, Error::Removed(_))
+pub(super) fn forget_password_if_removed(dir: &Path, exit_error: &Error) {
+    if matches!(exit_error, Error::Removed(_))
         && store::is_secure(dir)
         && let Err(error) = store::erase_password(dir)
     {

@@ -50,10 +50,10 @@ impl Upkeep {
 
     /// Runs until the shutdown. The loops are separate, so that a hung disk or peer delays only one.
     pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
-        let spreading = async {
+        let distributing = async {
             loop {
                 if let Some(keyring) = self.trust.keyring() {
-                    self.spread(&keyring).await;
+                    self.distribute(&keyring).await;
                 }
                 pulse::sleep(PERIOD).await;
             }
@@ -62,10 +62,10 @@ impl Upkeep {
             () = shutdown.wait() => {}
             () = self.renew() => {}
             () = self.disconnect() => {}
-            () = spreading => {}
+            () = distributing => {}
         }
         let image = self.metadata.image();
-        if image.state().node(self.pool.own().node_id).is_some_and(|own| own.removed) {
+        if image.state().node(self.pool.own().node_id).is_some_and(|node| node.removed) {
             let trust = Arc::clone(&self.trust);
             if let Some(Err(error)) = spawn::blocking("erase keys", move || trust.erase()).await {
                 purlin_base::error!(%error, "the keys remain; delete the data directory");
@@ -109,7 +109,7 @@ impl Upkeep {
     }
 
     /// Sends `keyring` to the members that may lack it, and names those that still do.
-    async fn spread(&self, keyring: &Keyring) -> Vec<String> {
+    async fn distribute(&self, keyring: &Keyring) -> Vec<String> {
         let revision = keyring.revision();
         if revision.is_first() {
             return Vec::new();
@@ -162,7 +162,7 @@ impl Upkeep {
             return Err("no rotation is in progress; begin one with `purlin node ca rotate`".into());
         }
         while keyring.stage() != Stage::Stable {
-            let waiting = self.spread(&keyring).await;
+            let waiting = self.distribute(&keyring).await;
             if !waiting.is_empty() {
                 return Err(format!(
                     "not every node has the new CA ({}); start or remove those, and repeat the command",
@@ -199,7 +199,7 @@ impl Upkeep {
             signs: authority.fingerprint() == keyring.signer().fingerprint(),
         });
         let authorities = rows.collect();
-        let waiting_for = self.spread(&keyring).await;
+        let waiting_for = self.distribute(&keyring).await;
         Ok(Authorities {
             stage: keyring.stage(),
             authorities,

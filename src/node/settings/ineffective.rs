@@ -13,7 +13,7 @@ fn is_unused(key: &str) -> bool {
 }
 
 /// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
-const SWITCHED: [(&str, &str, &str); 3] = [
+const DEPENDENT_SETTINGS: [(&str, &str, &str); 3] = [
     (names::LOG_CLEANER_ENABLE, "false", "log.cleaner."),
     (names::AUTO_LEADER_REBALANCE_ENABLE, "false", "leader.imbalance.check."),
     (names::AUDIT_BYTES_PER_SECOND, "0", names::AUDIT_INTERVAL_MS),
@@ -86,7 +86,7 @@ impl<'a> Check<'a> {
         if self.has(enable, "true") && self.given(names::REMOTE_URL).is_none() {
             self.no_effect(enable, "only purlin.remote.url turns tiered storage on");
         }
-        for (switch, off, prefix) in SWITCHED {
+        for (switch, off, prefix) in DEPENDENT_SETTINGS {
             if self.has(switch, off) {
                 for key in self.keys().filter(|key| key.starts_with(prefix) && *key != switch) {
                     self.no_effect(key, &format!("{switch} is {off}"));
@@ -104,7 +104,7 @@ impl<'a> Check<'a> {
         }
         let deletes =
             self.resolved.config.broker.get(POLICY).is_none() || self.has(POLICY, "delete");
-        let stamps = self.has(names::LOG_MESSAGE_TIMESTAMP_TYPE, "LogAppendTime");
+        let uses_append_time = self.has(names::LOG_MESSAGE_TIMESTAMP_TYPE, "LogAppendTime");
         for key in self.keys() {
             let (default, needed) = match key {
                 names::LOG_RETENTION_CHECK_INTERVAL_MS => continue,
@@ -113,7 +113,7 @@ impl<'a> Check<'a> {
                 }
                 names::LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS
                 | names::LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS
-                    if stamps =>
+                    if uses_append_time =>
                 {
                     (names::LOG_MESSAGE_TIMESTAMP_TYPE, "message.timestamp.type=CreateTime")
                 }
@@ -146,7 +146,7 @@ impl<'a> Check<'a> {
         let settings = &self.resolved.settings;
         for definition in listed(TOPIC) {
             let mut given =
-                definition.synonyms.iter().filter_map(|one| settings.get_key_value(one.name));
+                definition.synonyms.iter().filter_map(|synonym| settings.get_key_value(synonym.name));
             let Some((winner, used)) = given.next() else { continue };
             let cause = format!("{winner}={} in {} takes precedence", used.value, used.source_name);
             for (key, _) in given.filter(|(key, _)| !is_unused(key)) {
@@ -249,7 +249,7 @@ impl<'a> Check<'a> {
             if is_secure && key == names::SSL_TRUSTSTORE_LOCATION {
                 continue;
             }
-            let Some((need, has)) = need_of(plain) else { continue };
+            let Some((need, has)) = requirement_of(plain) else { continue };
             let is_named = |listener: &&ListenerConfig| {
                 name.is_none_or(|name| name.eq_ignore_ascii_case(&listener.name))
             };
@@ -317,10 +317,10 @@ fn requests_certificates(listener: &ListenerConfig) -> bool {
     listener.security.tls.as_ref().is_some_and(|tls| tls.files.client_auth != ClientAuth::None)
 }
 
-type Need = (&'static str, fn(&ListenerConfig) -> bool);
+type ListenerRequirement = (&'static str, fn(&ListenerConfig) -> bool);
 
 /// What a listener must do for this setting to apply.
-fn need_of(key: &str) -> Option<Need> {
+fn requirement_of(key: &str) -> Option<ListenerRequirement> {
     Some(match key {
         names::SSL_KEYSTORE_LOCATION | names::SSL_KEY_LOCATION => {
             ("uses TLS", |listener| listener.protocol.has_tls())

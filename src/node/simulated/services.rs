@@ -74,7 +74,7 @@ pub enum Refusal {
 #[derive(Debug, Clone)]
 pub struct Services {
     coordinators: Arc<Coordinators>,
-    surroundings: Arc<Surroundings>,
+    environment: Arc<Surroundings>,
 }
 
 impl Services {
@@ -84,27 +84,27 @@ impl Services {
     pub fn start(host: &Host) -> Self {
         spawn::keep_on_this_thread();
         let node = &host.reconciler;
-        let surroundings = Surroundings::new(node.node, Arc::clone(&host.image));
+        let environment = Surroundings::new(node.node, Arc::clone(&host.image));
         let table = Arc::clone(&node.table);
         let clock = Arc::clone(&node.clock);
-        let coordinators = Coordinators::simulated(&surroundings, table, clock, &node.config);
-        Self { coordinators, surroundings }
+        let coordinators = Coordinators::simulated(&environment, table, clock, &node.config);
+        Self { coordinators, environment }
     }
 
     /// Adopts the host's metadata, and starts and ends shards as its leaderships require.
     pub fn follow(&self, host: &Host) {
-        let before = self.surroundings.image();
+        let before = self.environment.image();
         let delta = match Arc::ptr_eq(&before, &host.image) {
             true => Delta::default(),
             false => Delta::between(before.state(), host.image.state()),
         };
-        self.surroundings.set_image(Arc::clone(&host.image));
+        self.environment.set_image(Arc::clone(&host.image));
         self.coordinators.follow(&host.image, &delta);
     }
 
     /// Sets whether the node's session is certain to be valid.
     pub fn set_lease(&self, has_lease: bool) {
-        self.surroundings.set_lease(has_lease);
+        self.environment.set_lease(has_lease);
     }
 
     /// The coordinators, which serve group requests.
@@ -116,7 +116,7 @@ impl Services {
     /// Takes the calls to other nodes, oldest first.
     #[must_use]
     pub fn peer_calls(&self) -> Vec<PeerCall> {
-        self.surroundings.take_calls()
+        self.environment.take_calls()
     }
 
     /// Serves another node's [`PeerCall`].

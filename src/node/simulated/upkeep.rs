@@ -116,8 +116,8 @@ impl Upkeep {
         self.reconciler.release_unused();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {
-            let decided = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
-            decided.is_some_and(|decided| decided.replicas.contains(node))
+            let partition_state = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+            partition_state.is_some_and(|partition_state| partition_state.replicas.contains(node))
                 || table.by_id(topic, index).is_some()
         })
     }

@@ -54,14 +54,14 @@ pub(super) fn assemble(
     let broker = create_broker(startup, &membership)?;
     let handles = Arc::new(create_handles(startup, &membership, &stop_background));
     let (registry, task) = {
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         registry::launch(&handles, &startup.config, startup.trust(), &mut startup.listeners)?
     };
     tasks.push(task);
     let registry::Running { registry, address: registry_address } = registry;
     let ready = watch::Sender::new(false);
     let (mirrors, mirrors_task) = {
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         purlin_mirror::start(&handles, &registry, ready.subscribe())
     };
     let control = Arc::new(ControlService {
@@ -97,7 +97,7 @@ pub(super) fn assemble(
     let pools = Arc::new(kafka::Pools::new(reconciler.config.memory_budget()));
     let tiering_may_run = watch::Sender::new(false);
     let (extensions, tiering_task, catalog_task) = {
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         let (tiering, tiering_task) = purlin_tiering::start(&handles, tiering_may_run.subscribe());
         control.mirrors.use_tiering(&tiering);
         let (catalog, catalog_task) =

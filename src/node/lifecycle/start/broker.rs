@@ -32,7 +32,7 @@ pub(super) fn create_broker(
     startup: &Startup,
     membership: &Membership,
 ) -> Result<Arc<Broker>, Error> {
-    let _inside = startup.control.enter();
+    let _runtime_guard = startup.control.enter();
     // The mark is removed once the metadata can no longer refuse the start, and before any
     // partition opens.
     let clean_shutdown = checkpoint::take_clean_shutdown(&startup.disk, &startup.dir.logs_dir())
@@ -85,7 +85,7 @@ pub(super) fn create_reconciler(
     let flusher = Flusher::start(FLUSH_THREADS)
         .map_err(|error| Error::System { what: "the flusher's threads", error })?;
     let batch_waker = {
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         BatchWaker::install().map_err(|error| Error::System { what: "a pipe", error })?
     };
     flusher.wake_through(batch_waker);
@@ -93,7 +93,7 @@ pub(super) fn create_reconciler(
     pool.limit_memory(startup.config.broker.memory_budget());
     let fetchers = {
         // Followers copy on the runtime that serves clients.
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         Manager::new(ManagerOptions {
             node,
             broker_epoch: broker.epoch(),
@@ -140,7 +140,7 @@ pub(super) fn create_reconciler(
         failed: Default::default(),
         checkpoints: Default::default(),
         departures: Default::default(),
-        turn: Default::default(),
+        deferred_work: Default::default(),
     });
     notices.connect(&reconciler, fetchers);
     Ok((reconciler, notices))

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::lifecycle::Signals;
 use crate::membership::join::{self, Candidate, Joiner, Seeding};
 use crate::membership::migration::{self, Guest, Migration};
-use crate::membership::ownership::{Applicant, Ownership};
+use crate::membership::ownership::{StartingProcess, Ownership};
 use crate::membership::peers::PoolPeers;
 use crate::secure;
 use purlin_metadata::{ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs};
@@ -59,8 +59,8 @@ pub(super) fn join_cluster(
     startup.listeners.load_built_in()?;
     startup.listeners.warn(HostPort::parse(&startup.advertised_rpc));
     let membership = start_metadata(startup)?;
-    let audience = broker::METADATA_COLD_START_QUORUM.get(&startup.config.broker);
-    membership.metadata.configure_cold_start(&audience);
+    let cold_start_quorum = broker::METADATA_COLD_START_QUORUM.get(&startup.config.broker);
+    membership.metadata.configure_cold_start(&cold_start_quorum);
     if membership.metadata.migration().is_paused()
         && matches!(migrate(startup, &membership, rpc)?, Outcome::Interrupted)
     {
@@ -103,7 +103,7 @@ fn obtain_admission(startup: &mut Startup, candidate: &Candidate<'_>) -> Result<
 
 /// Refuses a copy of a node's directory, before it can vote.
 fn check_ownership(startup: &Startup, listener: &TcpListener) -> Result<Ownership, Error> {
-    let applicant = Applicant {
+    let applicant = StartingProcess {
         incarnation: startup.incarnation,
         address: startup.advertised_rpc.clone(),
         is_address_given: startup.config.advertise_rpc.is_some()
@@ -118,7 +118,7 @@ fn check_ownership(startup: &Startup, listener: &TcpListener) -> Result<Ownershi
 /// Starts this node's part of the metadata group, without waiting for the others.
 fn start_metadata(startup: &Startup) -> Result<Membership, Error> {
     let identity = startup.dir.identity();
-    let _inside = startup.control.enter();
+    let _runtime_guard = startup.control.enter();
     let pool = Pool::with_trust(startup.own(), startup.trust());
     let is_old = migration::is_old(&startup.dir);
     let serving = Protocol::Serving(startup.dir.version_gate());

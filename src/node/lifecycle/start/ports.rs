@@ -64,7 +64,7 @@ pub(super) fn serve_nodes(
         control: Arc::clone(control),
         replica: Arc::new(ReplicaService { server }),
     };
-    let _inside = startup.control.enter();
+    let _runtime_guard = startup.control.enter();
     let server = purlin_rpc::Server::new(membership.pool.clone(), handlers)
         .bulk_on(startup.data.handle().clone())
         .within_descriptors(Shares::current().rpc);
@@ -107,7 +107,7 @@ pub(super) fn serve_clients(
     };
     let mut accepts = parts.quorum.accepts_clients.subscribe();
     let serving = {
-        let _inside = startup.data.enter();
+        let _runtime_guard = startup.data.enter();
         spawn::spawn("client port", async move {
             tokio::select! {
                 () = stop_clients.wait() => return,

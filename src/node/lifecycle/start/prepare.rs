@@ -82,10 +82,10 @@ pub(super) fn prepare(
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
     let queries_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
     if queries_seeds && !data_dir::holds_node(&config.data_dir)? {
-        let lobby = founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
-        // Connections to the lobby's ports end with this runtime.
+        let founder_ports = founding::FounderPorts { guard: security.early_admin_guard()?, ports, bound };
+        // Connections to the founder's ports end with this runtime.
         let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
-        waiting.block_on(founding::await_majority(&config, seeding.uncounted, lobby))?;
+        waiting.block_on(founding::await_majority(&config, seeding.uncounted, founder_ports))?;
     }
     let mut source = None;
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::background::defaults;
 use crate::data_dir;
 use crate::lifecycle::Parts;
-use crate::membership::broker::{Broker, Gone};
+use crate::membership::broker::{Broker, ExitReason};
 use crate::membership::clock::CheckedClock;
 use crate::membership::ownership::Ownership;
 use crate::membership::provisioning::Provisioner;
@@ -170,13 +170,13 @@ struct Reconciled {
 /// Warns if the voters setting differs from the stored value. It applies only to a new cluster.
 fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
     let key = broker::METADATA_VOTERS;
-    if let Some(own) = key.given(settings)
+    if let Some(configured) = key.given(settings)
         && let Some(stored) = voters::stored(image.state())
-        && own != stored
+        && configured != stored
     {
         purlin_base::warn!(
-            "{key}={own} has no effect, because the cluster has stored {stored}; remove the \
-             setting, or run `purlin quorum set-voters {own}`"
+            "{key}={configured} has no effect, because the cluster has stored {stored}; remove the \
+             setting, or run `purlin quorum set-voters {configured}`"
         );
     }
 }
@@ -198,7 +198,7 @@ async fn follow(
         let alive = image.is_alive(broker.node_id());
         if image.state().node(broker.node_id()).is_some_and(|node| node.removed) {
             let reason = format!("node {} was removed from the cluster", broker.node_id());
-            broker.gone(Gone::Removed(reason));
+            broker.require_exit(ExitReason::Removed(reason));
         }
         let worker = Arc::clone(&reconciler);
         let applied_count = image.applied_count();

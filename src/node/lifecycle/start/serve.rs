@@ -41,7 +41,7 @@ impl PeriodicWork {
     pub(super) fn start(&mut self, startup: &Startup, parts: &mut Parts) -> Result<(), Error> {
         self.monitor_health(startup, parts)?;
         {
-            let _inside = startup.data.enter();
+            let _runtime_guard = startup.data.enter();
             let reconciler = || Arc::clone(&parts.reconciler);
             let metadata = || parts.metadata.clone();
             let stop = || self.handles.stop.clone();

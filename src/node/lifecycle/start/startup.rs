@@ -74,7 +74,7 @@ impl Startup {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> Task {
-        let _inside = self.control.enter();
+        let _runtime_guard = self.control.enter();
         spawn::spawn(name, task)
     }
 
