@@ -65,12 +65,12 @@ impl Author {
     }
 
     fn decode(text: &str) -> Option<Session> {
-        let plain = || {
+        let parse_plain = || {
             let (address, user) = text.split_once(' ')?;
             Some((address.parse().ok()?, user.to_owned(), TokenGroups::default()))
         };
         let parts: Option<(IpAddr, String, TokenGroups)> =
-            plain().or_else(|| serde_json::from_str(text).ok());
+            parse_plain().or_else(|| serde_json::from_str(text).ok());
         parts.map(|(address, user, groups)| Session {
             principal: Principal::user(&user),
             address,
@@ -79,7 +79,8 @@ impl Author {
         })
     }
 
-    /// Names the first right that letters from `sources` need, and the user lacks.
+    /// Fails with the first right that the user lacks for writing letters from the `sources`
+    /// topics.
     pub(crate) fn check(
         &self,
         policy: &Policy,
@@ -91,7 +92,7 @@ impl Author {
         let Some(session) = &self.0 else { return Ok(()) };
         let allows = |operation, resource| policy.allows(enforced, session, operation, resource);
         let user = session.principal.as_str();
-        let further = match image.topic_by_name(&letters.topic) {
+        let extra_operation = match image.topic_by_name(&letters.topic) {
             None => (letters.auto_create && !allows(Operation::Create, Resource::CLUSTER))
                 .then_some(Operation::Create),
             // Copied records skip schema validation, so this needs the right to turn it off.
@@ -99,7 +100,7 @@ impl Author {
                 .filter(|_| letters.copies_record)
                 .map(|_| Operation::AlterConfigs),
         };
-        let mut needed = [Operation::Write].into_iter().chain(further);
+        let mut needed = [Operation::Write].into_iter().chain(extra_operation);
         if let Some(operation) =
             needed.find(|operation| !allows(*operation, Resource::topic(&letters.topic)))
         {
@@ -125,8 +126,8 @@ pub(crate) fn check_upgrade(
     policy: &Policy,
     wanted: MetadataVersion,
 ) -> Result<(), String> {
-    let begins = |feature| wanted.supports(feature) && !state.metadata_version().supports(feature);
-    if !begins(Feature::NamedAuthors) || !policy.restricts(&Principal::anonymous()) {
+    let enables = |feature| wanted.supports(feature) && !state.metadata_version().supports(feature);
+    if !enables(Feature::NamedAuthors) || !policy.restricts(&Principal::anonymous()) {
         return Ok(());
     }
     let mut unnamed = state.named_resources().filter_map(|group| {
@@ -164,11 +165,11 @@ mod tests {
 
     #[test]
     fn an_author_is_stored_with_the_groups_of_a_token() {
-        let plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
-        let session = Session { groups: TokenGroups::new(["c d"], false), ..plain.clone() };
+        let parse_plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
+        let session = Session { groups: TokenGroups::new(["c d"], false), ..parse_plain.clone() };
         let author = Author(Some(session.clone()));
-        assert_eq!(Author::of(&plain).encode(), "10.0.0.1 a b");
-        assert_eq!(Author::decode("10.0.0.1 a b"), Some(plain));
+        assert_eq!(Author::of(&parse_plain).encode(), "10.0.0.1 a b");
+        assert_eq!(Author::decode("10.0.0.1 a b"), Some(parse_plain));
         assert_eq!(Author::decode(&author.encode()), Some(session));
         assert_eq!(Author::decode(""), None);
     }

@@ -1,4 +1,4 @@
-//! What the batches of one read hold: which are deliverable, and their records' keys and times.
+//! Parses the batches of one read: finds the deliverable ones, and their records' keys and times.
 
 use super::state::{Batch, KeyHash, Scan, ScannedRecord};
 use crate::limits::delivery::SCAN_RECORDS_MAX;
@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::hash::Hasher as _;
 use std::ops::Range;
 
-/// A share-partition's secret for hashing keys, so that no producer can choose keys that crowd a
-/// table.
+/// A share-partition's secret for hashing keys, so that no producer can choose keys that collide in
+/// a hash table.
 pub(super) type KeySeed = [u8; 16];
 
 /// The batches that one read of the log returned, with their aborted transactions.
@@ -26,7 +26,7 @@ pub struct Read {
 }
 
 /// Each batch, and where it lies in the read.
-pub(super) struct Parsed {
+pub(super) struct ParsedBatches {
     pub(super) batches: Vec<Batch>,
     pub(super) byte_ranges: Vec<Range<usize>>,
 }
@@ -49,22 +49,22 @@ impl Read {
     /// Each batch, with whether it is deliverable.
     pub fn iter(&self) -> impl Iterator<Item = Result<(BatchHeader, &[u8], bool), BatchError>> {
         let mut upcoming = self.aborted.iter().peekable();
-        let mut aborting = BTreeSet::new();
+        let mut aborted_producers = BTreeSet::new();
         BatchIter::new(&self.bytes).map(move |batch| {
             let (header, bytes) = batch?;
-            while let Some((producer, _)) = upcoming.next_if(|one| one.1 <= header.last_offset()) {
-                aborting.insert(*producer);
+            while let Some((producer, _)) = upcoming.next_if(|transaction| transaction.1 <= header.last_offset()) {
+                aborted_producers.insert(*producer);
             }
-            let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id);
+            let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id);
             if header.is_control() {
-                aborting.remove(&header.producer_id);
+                aborted_producers.remove(&header.producer_id);
             }
             let is_deliverable = !is_aborted && !header.is_control() && header.record_count > 0;
             Ok((header, bytes, is_deliverable))
         })
     }
 
-    pub(super) fn parse(&self) -> Result<Parsed, BatchError> {
+    pub(super) fn parse(&self) -> Result<ParsedBatches, BatchError> {
         let mut batches = Vec::new();
         let mut byte_ranges = Vec::new();
         let mut at = 0;
@@ -77,7 +77,7 @@ impl Read {
             byte_ranges.push(at..at + bytes.len());
             at += bytes.len();
         }
-        Ok(Parsed { batches, byte_ranges })
+        Ok(ParsedBatches { batches, byte_ranges })
     }
 
     /// Lists the deliverable records from offset `from` on, which is where the read began. Their

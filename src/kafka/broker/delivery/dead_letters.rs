@@ -5,9 +5,9 @@
 
 use super::author::Author;
 use super::batches::Read;
-use super::deposit::{Deposit, Deposited, Failure};
+use super::deposit::{AppendLettersRequest, AppendLettersResponse, Failure};
 use super::letter::Source;
-use super::packer::Packer;
+use super::packer::LetterBatchBuilder;
 use super::queue::Queue;
 use super::state::{Mark, Route};
 use super::{Delivery, Error, decode};
@@ -26,7 +26,7 @@ use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Dead letters in one call.
+/// The most dead letters in one call.
 const DEAD_LETTERS_PER_CALL_MAX: usize = 2_000;
 /// Longest pause between attempts to write dead letters.
 const DEAD_LETTER_RETRY_MS_MAX: u64 = 2_000;
@@ -34,12 +34,13 @@ const DEAD_LETTER_RETRY_MS_MAX: u64 = 2_000;
 const DEAD_LETTER_GRACE_MS: i64 = 10_000;
 
 /// The dead-letter topic, once it is known to accept letters.
-struct Target {
+struct DeadLetterTopic {
     id: TopicId,
     partitions: usize,
     batch_bytes_max: usize,
 }
 
+/// The result of one step of the dead-letter writer.
 enum Progress {
     Made,
     /// Nothing can be done until the next write to the store has ended.
@@ -61,12 +62,12 @@ impl Queue {
         loop {
             match Box::pin(self.dead_letter_step(delivery)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
-                Ok(Progress::Waits) => self.letters.notified().await,
+                Ok(Progress::Waits) => self.letters_wakeup.notified().await,
                 Ok(Progress::Done) => {
                     (failing_since, pause_ms) = (None, RETRY_MS);
 
                     self.lock().problem = None;
-                    self.letters.notified().await;
+                    self.letters_wakeup.notified().await;
                 }
                 Err(failure) => {
                     let now_ms = self.clock.monotonic_ms();
@@ -97,7 +98,7 @@ impl Queue {
 
     async fn dead_letter_step(&self, delivery: &Delivery) -> Result<Progress, Failure> {
         let config = {
-            let inner = self.current()?;
+            let inner = self.lock_refreshed()?;
             let is_due = inner.state.dead_letters().next().is_some();
             let config = inner.settings.dead_letters.clone().filter(|_| is_due);
             let Some(config) = config else { return Ok(Progress::Done) };
@@ -108,13 +109,13 @@ impl Queue {
         let route = self.lock().state.mark.route(target.id);
         match route {
             Route::Wait => {
-                self.work.notify_one();
+                self.store_wakeup.notify_one();
                 Ok(Progress::Waits)
             }
             Route::Send(mark) => self.send_letters(delivery, &config, &target, mark).await,
             Route::Leave(mark) => {
                 let exists = delivery.current_image().await?.topic_by_id(mark.topic).is_some();
-                if !exists || self.deposit(delivery, mark, Bytes::new()).await?.is_complete {
+                if !exists || self.append_letters(delivery, mark, Bytes::new()).await?.is_complete {
                     self.set_mark(None);
                 }
                 Ok(Progress::Made)
@@ -124,101 +125,101 @@ impl Queue {
                 let topic = target.id;
                 let partition = PartitionIndex(self.key.partition.0 % count);
                 let probe = self.probe(topic, partition);
-                let offset = delivery.deposit(probe).await?.searched_to;
+                let offset = delivery.append_letters(probe).await?.searched_to;
                 self.set_mark(Some(Mark { topic, partition, offset, is_sealed: false }));
                 Ok(Progress::Waits)
             }
         }
     }
 
-    /// A deposit without letters, which only asks for the partition's high watermark.
-    fn probe(&self, topic: TopicId, partition: PartitionIndex) -> Deposit {
+    /// A request without letters, which only asks for the partition's high watermark.
+    fn probe(&self, topic: TopicId, partition: PartitionIndex) -> AppendLettersRequest {
         let source = self.source();
         let owner = (self.key.clone(), self.token);
-        Deposit { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
+        AppendLettersRequest { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
     }
 
     fn set_mark(&self, mark: Option<Mark>) {
         self.lock().state.mark.set(mark);
-        self.work.notify_one();
+        self.store_wakeup.notify_one();
     }
 
     async fn send_letters(
         &self,
         delivery: &Delivery,
         config: &DeadLetters,
-        target: &Target,
+        target: &DeadLetterTopic,
         mark: Mark,
     ) -> Result<Progress, Failure> {
         let due = self.lock().state.dead_letters().take(DEAD_LETTERS_PER_CALL_MAX).collect();
-        let mut packer = Packer::new(self.source(), self.key.topic, due, target.batch_bytes_max);
+        let mut builder = LetterBatchBuilder::new(self.source(), self.key.topic, due, target.batch_bytes_max);
         if config.copies_record {
-            packer = self.copy_records(packer).await?;
+            builder = self.copy_records(builder).await?;
         } else {
-            packer.add_headers_only(Offset(i64::MAX));
+            builder.add_headers_only(Offset(i64::MAX));
         }
-        self.deposit(delivery, mark, packer.build()).await?;
+        self.append_letters(delivery, mark, builder.build()).await?;
         self.lock().problem = None;
         Ok(Progress::Made)
     }
 
     /// Fills the batch with letters that have their records' contents.
-    async fn copy_records(&self, mut packer: Packer) -> Result<Packer, Error> {
+    async fn copy_records(&self, mut builder: LetterBatchBuilder) -> Result<LetterBatchBuilder, Error> {
         for _ in 0..READS_PER_TURN_MAX {
             let offsets = self.check_leader()?;
             // Retention has deleted the records below the log start, so their letters get no copy.
-            packer.add_headers_only(offsets.log_start);
-            let Some(next) = packer.next_offset() else { break };
+            builder.add_headers_only(offsets.log_start);
+            let Some(next) = builder.next_offset() else { break };
             let isolation = if next < offsets.last_stable {
                 Isolation::ReadCommitted
             } else {
                 Isolation::ReadUncommitted
             };
             let request = self.request(next, READ_BYTES_MAX, true, isolation);
-            let found = self.partition.tiered().read_loaded(request).await?;
-            let batches = self.partition.reads().load(found.records).await?;
+            let read_result = self.partition.tiered().read_loaded(request).await?;
+            let batches = self.partition.reads().load(read_result.records).await?;
             next_offset(&batches).ok_or(Error::Unavailable)?;
-            let read = Read::new(batches, found.aborted);
-            let add = move || packer.add_copies(&read, isolation).map(|()| packer);
-            packer = decode(&self.decoders, add).await?;
+            let read = Read::new(batches, read_result.aborted);
+            let add = move || builder.add_copies(&read, isolation).map(|()| builder);
+            builder = decode(&self.decoders, add).await?;
         }
-        Ok(packer)
+        Ok(builder)
     }
 
     /// Sends a batch, and finishes the records whose letters the partition now has.
-    async fn deposit(
+    async fn append_letters(
         &self,
         delivery: &Delivery,
         mark: Mark,
         batch: Bytes,
-    ) -> Result<Deposited, Failure> {
+    ) -> Result<AppendLettersResponse, Failure> {
         let from = Some(mark.offset);
         let is_last = mark.is_sealed;
-        let deposit = Deposit { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
-        let result = Box::pin(delivery.deposit(deposit)).await?;
+        let request = AppendLettersRequest { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
+        let result = Box::pin(delivery.append_letters(request)).await?;
         let mut inner = self.lock();
         inner.state.archive(&result.finished);
         inner.state.dead_lettered(&result.written, result.searched_to);
-        self.work.notify_one();
+        self.store_wakeup.notify_one();
         Ok(result)
     }
 }
 
 impl Delivery {
     /// Checks the name and the rights, and creates the topic if allowed.
-    async fn target(&self, config: &DeadLetters, source: &str) -> Result<Target, Failure> {
+    async fn target(&self, config: &DeadLetters, source: &str) -> Result<DeadLetterTopic, Failure> {
         config.check_name().map_err(Failure::Refused)?;
         self.check_rights(config, source).map_err(Failure::Refused)?;
         let name = &config.topic;
-        if config.auto_create && self.host.metadata.image().topic_by_name(name).is_none() {
+        if config.auto_create && self.handles.metadata.image().topic_by_name(name).is_none() {
             self.create_topic(name).await?;
         }
-        let image = self.host.metadata.image();
+        let image = self.handles.metadata.image();
         let Some(topic) = image.topic_by_name(name) else {
             let why =
                 format!("{name} does not exist: create it with {DEAD_LETTER_TOPIC_FLAG}=true");
-            let is_coming = config.auto_create;
-            return Err(if is_coming { Failure::Transient(why) } else { Failure::Refused(why) });
+            let will_be_created = config.auto_create;
+            return Err(if will_be_created { Failure::Transient(why) } else { Failure::Refused(why) });
         };
         if !accepts_dead_letters(image.state(), &topic.name) {
             return Err(Failure::Refused(format!("{name} needs {DEAD_LETTER_TOPIC_FLAG}=true")));
@@ -229,23 +230,23 @@ impl Delivery {
         if image.running_restore(&topic.name).is_some() {
             return Err(Failure::Transient(format!("{name} is being restored")));
         }
-        let limits = image.topic_config(topic, self.host.node, &self.host.statics());
+        let limits = image.topic_config(topic, self.handles.node, &self.handles.statics());
         let bytes_max = usize::try_from(limits.message_bytes_max.min(limits.segment_bytes));
         let batch_bytes_max = bytes_max.unwrap_or(0).min(DEAD_LETTER_BYTES_MAX);
-        Ok(Target { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
+        Ok(DeadLetterTopic { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
     }
 
     fn check_rights(&self, config: &DeadLetters, source: &str) -> Result<(), String> {
-        let policy = self.host.config.access_policy();
-        let image = self.host.metadata.image();
-        let enforced = self.host.enforced(&image);
+        let policy = self.handles.config.access_policy();
+        let image = self.handles.metadata.image();
+        let enforced = self.handles.enforced(&image);
         Author::stored(config.author.as_deref(), image.state().metadata_version())
             .check(&policy, &image, enforced, config, &[source])
             .map_err(|cause| format!("{cause}; or set {DEAD_LETTER_TOPIC} again as a user who may"))
     }
 
     async fn create_topic(&self, name: &str) -> Result<(), Failure> {
-        let host = &self.host;
+        let handles = &self.handles;
         let topic = NewTopic {
             name: name.to_owned(),
             id: TopicId(rng::id_bytes()),
@@ -256,13 +257,13 @@ impl Delivery {
         };
         let command = Command::CreateTopics(CreateTopics {
             topics: vec![topic],
-            partitions_default: NUM_PARTITIONS.get(&host.config),
-            replication_factor_default: host.config.replication_factor_default(),
+            partitions_default: NUM_PARTITIONS.get(&handles.config),
+            replication_factor_default: handles.config.replication_factor_default(),
             validate_only: false,
-            now: host.clock.now(),
+            now: handles.clock.now(),
         });
         let failed = |why: String| Failure::Transient(format!("{name} was not created: {why}"));
-        let response = host.metadata.propose(command).await;
+        let response = handles.metadata.propose(command).await;
         let Response::CreateTopics(results) =
             response.map_err(|error| failed(error.to_string()))?
         else {

@@ -10,50 +10,51 @@ use purlin_base::types::Offset;
 use purlin_metadata::state::configs::share::ShareSettings;
 use std::ops::Range;
 
+/// Tracks which offsets were searched for the delay header, and whether it was found.
 #[derive(Debug)]
 pub(super) struct DelayWatch {
-    has_met_delay: bool,
+    has_seen_delay: bool,
     /// The latest run of batches without the header, so that none is decompressed for each fetch.
-    plain: Range<Offset>,
+    delay_free: Range<Offset>,
     /// The offset at which the background search, which runs without a fetch, continues.
-    sampled: Offset,
+    next_sample_offset: Offset,
 }
 
 impl DelayWatch {
-    pub(super) fn new(start: Offset, has_met_delay: bool) -> Self {
-        Self { has_met_delay, plain: start..start, sampled: start }
+    pub(super) fn new(start: Offset, has_seen_delay: bool) -> Self {
+        Self { has_seen_delay, delay_free: start..start, next_sample_offset: start }
     }
 
     /// Whether each record's delivery time is read.
     pub(super) fn reads_times(&self, settings: &ShareSettings) -> bool {
-        settings.delays && (settings.has_delay_config || self.has_met_delay)
+        settings.delays && (settings.has_delay_config || self.has_seen_delay)
     }
 
     /// The offsets that are known to have no delay header, or `None` if no batch needs a search.
     pub(super) fn searched(&self, settings: &ShareSettings) -> Option<Range<Offset>> {
-        (settings.delays && !self.reads_times(settings)).then(|| self.plain.clone())
+        (settings.delays && !self.reads_times(settings)).then(|| self.delay_free.clone())
     }
 
-    pub(super) fn note_delay(&mut self) {
-        self.has_met_delay = true;
+    pub(super) fn record_delay(&mut self) {
+        self.has_seen_delay = true;
     }
 
-    pub(super) fn note_plain(&mut self, offsets: Range<Offset>) {
-        let touches = offsets.start <= self.plain.end && self.plain.start <= offsets.end;
-        self.plain = if touches {
-            self.plain.start.min(offsets.start)..self.plain.end.max(offsets.end)
+    pub(super) fn record_delay_free(&mut self, offsets: Range<Offset>) {
+        let is_adjacent = offsets.start <= self.delay_free.end && self.delay_free.start <= offsets.end;
+        self.delay_free = if is_adjacent {
+            self.delay_free.start.min(offsets.start)..self.delay_free.end.max(offsets.end)
         } else {
             offsets
         };
     }
 
     /// Where to search next without a fetch, at `earliest` or later. Offsets below `end` that are
-    /// not reported to [`Self::note_sampled`] are left to the fetches.
+    /// not reported to [`Self::record_sampled`] are left to the fetches.
     pub(super) fn next_sample(&mut self, earliest: Offset, end: Offset) -> Offset {
-        std::mem::replace(&mut self.sampled, end).max(earliest).max(self.plain.end)
+        std::mem::replace(&mut self.next_sample_offset, end).max(earliest).max(self.delay_free.end)
     }
 
-    pub(super) fn note_sampled(&mut self, end: Offset) {
-        self.sampled = end;
+    pub(super) fn record_sampled(&mut self, end: Offset) {
+        self.next_sample_offset = end;
     }
 }

@@ -31,7 +31,7 @@ const DEAD_LETTER_SCAN_BYTES_MAX: usize = 16 << 20;
 
 /// A request to the leader of a dead-letter partition to append the letters that it lacks.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Deposit {
+pub(super) struct AppendLettersRequest {
     pub(super) source: Source,
     pub(super) owner: (Key, Token),
     pub(super) topic: TopicId,
@@ -45,9 +45,9 @@ pub(super) struct Deposit {
     pub(super) batch: Bytes,
 }
 
-/// The response to a `Deposit`.
+/// The response to a `AppendLettersRequest`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Deposited {
+pub(super) struct AppendLettersResponse {
     /// The source's replicated letters: all from the search's start up to `searched_to`, and those
     /// that this call appended.
     pub(super) written: BTreeSet<Offset>,
@@ -90,19 +90,19 @@ impl From<BatchError> for Failure {
 }
 
 impl Delivery {
-    pub(super) async fn deposit_here(&self, deposit: Deposit) -> Result<Deposited, Failure> {
-        let Deposit { source, owner, topic, partition, from, is_last, batch } = deposit;
+    pub(super) async fn append_letters_locally(&self, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
+        let AppendLettersRequest { source, owner, topic, partition, from, is_last, batch } = request;
         let partition =
-            self.host.table.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
+            self.handles.table.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
         let Some(from) = from else {
             let searched_to = partition.in_epoch(LeaderEpoch::NONE).offsets()?.high_watermark;
             let (written, finished) = Default::default();
-            return Ok(Deposited { written, finished, searched_to, is_complete: true });
+            return Ok(AppendLettersResponse { written, finished, searched_to, is_complete: true });
         };
         let deadline = || Instant::now() + Duration::from_millis(DEAD_LETTER_COMMIT_MS);
         let until = deadline();
-        let turn = timeout_at(until, self.lock_of(&source).lock()).await;
-        let _turn = turn.map_err(|_| partition::Error::Timeout)?;
+        let source_lock = timeout_at(until, self.source_lock_of(&source).lock()).await;
+        let _source_guard = source_lock.map_err(|_| partition::Error::Timeout)?;
         let offsets = partition.in_epoch(LeaderEpoch::NONE).offsets()?;
         partition.all_committed(&offsets, until).await?;
         if is_last {
@@ -114,13 +114,13 @@ impl Delivery {
         }
 
         let of = source.clone();
-        let all = batch.clone();
-        let mut letters = BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&all)).await?);
+        let whole_batch = batch.clone();
+        let mut letters = BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&whole_batch)).await?);
         let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
             return Ok(result);
         };
         let due = self
-            .host
+            .handles
             .coordinators
             .shares()
             .due_letters(owner.0, owner.1, topic, [first, last])
@@ -131,7 +131,7 @@ impl Delivery {
         if letters.is_empty() {
             return Ok(result);
         }
-        let now = self.host.clock.now();
+        let now = self.handles.clock.now();
         let of = source.clone();
         let wanted = letters.clone();
         let rebuild = move || {
@@ -168,18 +168,18 @@ impl Delivery {
         epoch: LeaderEpoch,
     ) -> Result<(), Failure> {
         let image = self.current_image().await?;
-        let decided = image.partition(partition.topic_partition());
-        let is_final = decided.is_some_and(|state| state.leader_epoch == epoch)
+        let metadata_state = image.partition(partition.topic_partition());
+        let is_final = metadata_state.is_some_and(|state| state.leader_epoch == epoch)
             && partition.followers().have_candidates_fetched(epoch);
         is_final
             .then_some(())
             .ok_or_else(|| Failure::Transient("its leader is changing".to_owned()))
     }
 
-    fn lock_of(&self, source: &Source) -> &tokio::sync::Mutex<()> {
+    fn source_lock_of(&self, source: &Source) -> &tokio::sync::Mutex<()> {
         let mut hasher = DefaultHasher::new();
         source.hash(&mut hasher);
-        &self.deposits[(hasher.finish() % self.deposits.len() as u64) as usize]
+        &self.letter_locks[(hasher.finish() % self.letter_locks.len() as u64) as usize]
     }
 }
 
@@ -195,7 +195,7 @@ async fn search(
     source: &Source,
     from: Offset,
     offsets: &Offsets,
-) -> Result<Deposited, Failure> {
+) -> Result<AppendLettersResponse, Failure> {
     let mut at = from.max(offsets.log_start).min(offsets.log_end);
     let mut written = BTreeSet::new();
     let mut bytes_read = 0;
@@ -208,19 +208,19 @@ async fn search(
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: offsets.leader_epoch,
         };
-        let found = match timeout_at(until, partition.tiered().read_loaded(request)).await {
-            Ok(found) => found?,
+        let read_result = match timeout_at(until, partition.tiered().read_loaded(request)).await {
+            Ok(read_result) => read_result?,
             // The download continues in the background, so the next call can use it.
             Err(_) if bytes_read > 0 => break,
             Err(_) => return Err(Error::Downloading.into()),
         };
-        let bytes = partition.reads().load(found.records).await?;
+        let bytes = partition.reads().load(read_result.records).await?;
         at = next_offset(&bytes).ok_or(partition::Error::OffsetNotAvailable)?;
         bytes_read += bytes.len();
         let source = source.clone();
         written.extend(decode(&delivery.decoders, move || source.offsets_in(&bytes)).await?);
     }
-    Ok(Deposited {
+    Ok(AppendLettersResponse {
         written,
         finished: BTreeSet::new(),
         searched_to: at,

@@ -17,8 +17,9 @@ pub(super) struct Backlog {
     pub(super) bytes: u64,
 }
 
+/// The threats to one share-partition's records, as the health report shows them.
 #[derive(Debug, Default)]
-pub(super) struct Hazards {
+pub(super) struct RiskTracker {
     /// The latest offset with a malformed delivery time, and the monotonic time when it was seen.
     malformed: Option<(Offset, i64)>,
     unreadable: Option<String>,
@@ -26,12 +27,12 @@ pub(super) struct Hazards {
     risk: Option<String>,
     /// The records that were deleted while unfinished, including those under earlier leaders.
     expired: Expired,
-    /// Of this leader's expired records, how many were counted, and how many logged.
-    counted: u64,
-    logged: u64,
+    /// How many of this leader's expired records were counted. The next field has those logged.
+    expired_counted: u64,
+    expired_logged: u64,
 }
 
-impl Hazards {
+impl RiskTracker {
     pub(super) fn new(expired: Expired, longest_delay: Option<(i64, Offset)>) -> Self {
         Self { expired, longest_delay, ..Self::default() }
     }
@@ -44,14 +45,14 @@ impl Hazards {
         self.unreadable = why;
     }
 
-    pub(super) fn note(&mut self, anomalies: &DelayAnomalies, now_ms: i64) {
+    pub(super) fn record_anomalies(&mut self, anomalies: &DelayAnomalies, now_ms: i64) {
         self.malformed = anomalies.malformed_at.zip(Some(now_ms)).or(self.malformed);
         self.longest_delay = self.longest_delay.max(anomalies.longest_delay);
     }
 
     /// Adds this leader's `total` of expired records, and returns what to store.
-    pub(super) fn note_expired(&mut self, total: u64, now: TimestampMs) -> Expired {
-        let new = total - std::mem::replace(&mut self.counted, total);
+    pub(super) fn record_expired(&mut self, total: u64, now: TimestampMs) -> Expired {
+        let new = total - std::mem::replace(&mut self.expired_counted, total);
         if new > 0 {
             self.expired = Expired { count: self.expired.count.saturating_add(new), at_ms: now.0 };
         }
@@ -59,7 +60,7 @@ impl Hazards {
     }
 
     pub(super) fn take_unlogged(&mut self) -> u64 {
-        self.counted - std::mem::replace(&mut self.logged, self.counted)
+        self.expired_counted - std::mem::replace(&mut self.expired_logged, self.expired_counted)
     }
 
     /// Notes a risk if a job is delayed beyond retention, or the backlog exceeds three quarters of
@@ -92,6 +93,7 @@ impl Hazards {
         self.risk = None;
     }
 
+    /// The fields of the queue's metrics that report these risks.
     pub(super) fn figures(&self, now_ms: i64, now: TimestampMs) -> Waits {
         let is_recent = |at_ms| now_ms - at_ms < INCIDENT_REPORT_MS;
         Waits {

@@ -6,7 +6,7 @@
 
 use super::{Delivery, Error};
 use crate::limits::delivery::RETRY_MS;
-use purlin_base::types::{NodeId, Offset};
+use purlin_base::types::{NodeId, Offset, PartitionId};
 use purlin_coordinator::SHARE_STATE_TOPIC;
 use purlin_metadata::Image;
 use purlin_metadata::state::bounds::AdvanceBounds;
@@ -55,11 +55,11 @@ impl<'a> DeadLetterTopics<'a> {
 impl Delivery {
     /// Periodically updates the offsets below which dead letters may be deleted. Never returns.
     pub(super) async fn update_holds_periodically(&self) {
-        let interval_ms = self.host.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
+        let interval_ms = self.handles.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
         loop {
             sleep(Duration::from_millis(interval_ms)).await;
             let limit = Duration::from_millis(HOLDS_CALL_MS);
-            let _ = timeout(limit, self.settle(self.host.table.all())).await;
+            let _ = timeout(limit, self.update_holds(self.handles.table.all())).await;
         }
     }
 
@@ -71,14 +71,14 @@ impl Delivery {
         deadline: Instant,
     ) -> bool {
         let is_held = || {
-            let image = self.host.metadata.image();
+            let image = self.handles.metadata.image();
             self.dead_letter_topics(&image).held_from(partition).is_some_and(|from| from < upto)
         };
         let released = async {
             let mut pause_ms = 0;
             while is_held() {
                 sleep(Duration::from_millis(pause_ms)).await;
-                self.settle(vec![Arc::clone(partition)]).await;
+                self.update_holds(vec![Arc::clone(partition)]).await;
                 pause_ms = (2 * pause_ms).clamp(RETRY_MS, HOLDS_MS);
             }
         };
@@ -86,13 +86,13 @@ impl Delivery {
     }
 
     fn dead_letter_topics<'a>(&self, image: &'a Image) -> DeadLetterTopics<'a> {
-        DeadLetterTopics::of(image, self.host.node, &self.host.statics)
+        DeadLetterTopics::of(image, self.handles.node, &self.handles.statics)
     }
 
     /// Updates the settled offsets of `partitions`. After a failure, the offsets stay where they
     /// are.
-    async fn settle(&self, partitions: Vec<Arc<Partition>>) -> Option<()> {
-        let image = self.host.metadata.image();
+    async fn update_holds(&self, partitions: Vec<Arc<Partition>>) -> Option<()> {
+        let image = self.handles.metadata.image();
         let topics = self.dead_letter_topics(&image);
         let unsettled = |partition: Arc<Partition>| {
             let settled = topics.held_from(&partition)?;
@@ -107,9 +107,9 @@ impl Delivery {
             // The local metadata may lag, and the share state topic may exist by now.
             self.current_image().await.ok()?;
         }
-        let shards = self.host.coordinators.shares().holds().await?;
+        let shards = self.handles.coordinators.shares().holds().await?;
         for (partition, end) in ends {
-            let partition_id = (partition.topic_id(), partition.topic_partition().partition);
+            let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
             let marks = shards.iter().filter_map(|holds| holds.get(&partition_id).copied());
             partition.dead_letter_bound.set_offset(marks.fold(end, Offset::min));
         }
@@ -120,8 +120,8 @@ impl Delivery {
     pub(super) async fn current_image(&self) -> Result<Arc<Image>, Error> {
         let deadline = Instant::now() + Duration::from_millis(HOLDS_CALL_MS);
         let barrier =
-            self.host.metadata.advance_bounds(vec![AdvanceBounds::from_iter([])], deadline);
+            self.handles.metadata.advance_bounds(vec![AdvanceBounds::from_iter([])], deadline);
         barrier.await.map_err(|_| Error::Unavailable)?;
-        Ok(self.host.metadata.image())
+        Ok(self.handles.metadata.image())
     }
 }

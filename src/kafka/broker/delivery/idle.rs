@@ -14,22 +14,22 @@ const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
 
 impl Delivery {
     /// The number of loaded queues beyond which idle ones are unloaded.
-    pub(super) fn kept_queues_max(&self) -> usize {
-        let count = self.host.config.memory_budget().bytes() / BUDGET_BYTES_PER_IDLE_QUEUE;
+    pub(super) fn idle_unload_threshold(&self) -> usize {
+        let count = self.handles.config.memory_budget().bytes() / BUDGET_BYTES_PER_IDLE_QUEUE;
         count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
     }
 
     /// Unloads the surplus of idle queues. Those without a retention risk and with the least
     /// backlog go first, since their metrics matter least.
     pub(super) fn unload_idle(&self) {
-        let queues = self.all();
-        let surplus = queues.len().saturating_sub(self.kept_queues_max());
+        let queues = self.loaded_queues();
+        let surplus = queues.len().saturating_sub(self.idle_unload_threshold());
         if surplus == 0 {
             return;
         }
         let importance = |queue: &Queue| {
             let is_read = self.sessions.lock().has_group(&queue.key.group);
-            if is_read { None } else { queue.importance_if_idle() }
+            if is_read { None } else { queue.keep_priority_if_idle() }
         };
         let mut idle =
             Vec::from_iter(queues.iter().filter_map(|queue| Some((importance(queue)?, queue))));
@@ -43,7 +43,7 @@ impl Delivery {
 impl Queue {
     /// Whether retention threatens the queue, and its backlog. Returns `None` while the queue has
     /// readers, locks, dead letters, pending acknowledgements or unwritten state.
-    fn importance_if_idle(&self) -> Option<(bool, u64)> {
+    fn keep_priority_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
         if inner
             .polled_at
@@ -54,6 +54,6 @@ impl Queue {
         let counts = inner.state.counts(inner.offsets.high_watermark);
         let is_stored = inner.tickets.is_empty() && !inner.state.needs_write();
         (counts.acquired == 0 && counts.archiving == 0 && is_stored)
-            .then_some((inner.hazards.is_at_risk(), counts.backlog))
+            .then_some((inner.risks.is_at_risk(), counts.backlog))
     }
 }

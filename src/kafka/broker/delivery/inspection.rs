@@ -1,4 +1,4 @@
-//! What a leader reads of a queue's log without a fetch, a bounded amount at each refresh.
+//! Reads a queue's log in the background, without a fetch. Each refresh reads a bounded amount.
 
 use super::Error;
 use super::batches::Read;
@@ -19,8 +19,8 @@ const BYTES_MAX: usize = 8 << 20;
 /// sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
 
-fn unread_ahead(inner: &Inner, _: &Acquisition) -> Option<Range<Offset>> {
-    inner.state.unread_ahead().filter(|offsets| offsets.start < inner.readable_end())
+fn read_ahead_range(inner: &Inner, _: &Acquisition) -> Option<Range<Offset>> {
+    inner.state.read_ahead_range().filter(|offsets| offsets.start < inner.readable_end())
 }
 
 /// The background reads of one refresh of a node's queues, which share a budget of bytes.
@@ -52,13 +52,13 @@ impl<'a> Inspection<'a> {
         let mut inner = queue.lock();
         inner.state.refresh_index();
         if inner.state.needs_write() {
-            queue.work.notify_one();
+            queue.store_wakeup.notify_one();
         }
     }
 
     /// Learns of delayed jobs while the members are busy or away.
     async fn look_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
-        let Ok(mut reader) = queue.turn.try_lock() else { return Ok(()) };
+        let Ok(mut reader) = queue.reader.try_lock() else { return Ok(()) };
         let Reader { sizes, ahead, .. } = &mut *reader;
         if ahead.is_exhausted() || !self.memory.allows_read_ahead() {
             return Ok(());
@@ -69,10 +69,10 @@ impl<'a> Inspection<'a> {
             self.bytes += bytes;
             !ahead.is_exhausted() && !self.is_exhausted() && self.memory.allows_read_ahead()
         };
-        let result = queue.scan(&Acquisition::probe(), unread_ahead, None, sizes, admit).await;
+        let result = queue.scan(&Acquisition::probe(), read_ahead_range, None, sizes, admit).await;
         if self.bytes > before {
             // A job may be due before the store's task would wake.
-            queue.work.notify_one();
+            queue.store_wakeup.notify_one();
         }
         result.map(drop)
     }
@@ -84,7 +84,7 @@ impl<'a> Inspection<'a> {
         Ok(read)
     }
 
-    /// Looks for a first delayed job, so that the figures count it although no member fetches.
+    /// Looks for a first delayed job, so that the metrics count it although no member fetches.
     async fn find_first_delay(&mut self, queue: &Queue) -> Result<(), Error> {
         let offsets = {
             let mut inner = queue.lock();
@@ -99,24 +99,24 @@ impl<'a> Inspection<'a> {
             return Ok(());
         }
         let read = self.sample(queue, offsets.start).await?;
-        if !queue.meets_delay(&read).await?
+        if !queue.detect_first_delay(&read).await?
             && let Some(offsets) = read.offsets()
         {
-            queue.lock().delay_watch.note_sampled(offsets.end);
+            queue.lock().delay_watch.record_sampled(offsets.end);
         }
         Ok(())
     }
 
     /// Checks that a few waiting jobs are still in a compacted log. A job that compaction removed
     /// is counted as expired, and no longer blocks its key.
-    async fn verify(&mut self, queue: &Queue, round: VerificationScope) -> Result<(), Error> {
+    async fn verify(&mut self, queue: &Queue, scope: VerificationScope) -> Result<(), Error> {
         let compactions = queue.partition.compaction().runs();
-        let Some(offset) = queue.lock().state.next_to_verify(round, compactions) else {
+        let Some(offset) = queue.lock().state.next_to_verify(scope, compactions) else {
             return Ok(());
         };
         let read = self.sample(queue, offset).await?;
         let (scan, _) = queue.unpack(read.is_compressed(), move || read.scan(offset, None)).await?;
-        queue.current()?.state.verify(round, &scan);
+        queue.lock_refreshed()?.state.verify(scope, &scan);
         Ok(())
     }
 }
@@ -126,12 +126,12 @@ impl Queue {
     /// failure while the members work on other jobs. Never returns.
     pub(super) async fn watch_downloads(&self) {
         loop {
-            self.downloads.notified().await;
+            self.downloads_wakeup.notified().await;
             while let Some(why) = Box::pin(self.download_failure()).await {
-                self.lock().hazards.set_unreadable(Some(why));
+                self.lock().risks.set_unreadable(Some(why));
                 tokio::time::sleep(Duration::from_millis(REFRESH_MS)).await;
             }
-            self.lock().hazards.set_unreadable(None);
+            self.lock().risks.set_unreadable(None);
         }
     }
 

@@ -39,14 +39,14 @@ impl Source {
         topic_id: TopicId,
         due: DeadLetter,
         mut copy: Record,
-        remark: Option<OptionalHeader>,
+        extra_header: Option<OptionalHeader>,
     ) -> Record {
         let message = match due.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
             Cause::Removed => "Offset removed by retention, compaction or DeleteRecords.",
         };
-        let own = [
+        let letter_headers = [
             (TOPIC, self.partition.topic.to_string()),
             (PARTITION, self.partition.partition.0.to_string()),
             (OFFSET, due.offset.to_string()),
@@ -56,8 +56,8 @@ impl Source {
             (TOPIC_ID, topic_id.to_string()),
         ];
         copy.headers.retain(|header| !header.key.starts_with(PREFIX.as_bytes()));
-        let own = own.into_iter().chain(remark.map(|(key, value)| (key, value.to_owned())));
-        copy.headers.extend(own.map(|(key, value)| Header {
+        let letter_headers = letter_headers.into_iter().chain(extra_header.map(|(key, value)| (key, value.to_owned())));
+        copy.headers.extend(letter_headers.map(|(key, value)| Header {
             key: Bytes::from_static(key.as_bytes()),
             value: Some(value.into()),
         }));
@@ -70,10 +70,10 @@ impl Source {
             let header = record.headers.iter().rfind(|header| header.key == name.as_bytes())?;
             std::str::from_utf8(header.value.as_ref()?).ok()
         };
-        let is_own = text(GROUP)? == self.group
+        let is_from_source = text(GROUP)? == self.group
             && text(TOPIC)? == self.partition.topic.as_str()
             && text(PARTITION)?.parse() == Ok(self.partition.partition.0);
-        let offset = text(OFFSET).filter(|_| is_own)?.parse().ok()?;
+        let offset = text(OFFSET).filter(|_| is_from_source)?.parse().ok()?;
         (0..i64::MAX).contains(&offset).then_some(Offset(offset))
     }
 

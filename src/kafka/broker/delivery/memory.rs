@@ -11,6 +11,7 @@ const TRACKED_RECORDS_MIN: i64 = 16_000;
 /// The memory that a waiting record is charged.
 const WAITING_RECORD_BYTES: usize = 64;
 
+/// A node's memory budget for waiting records, counted in records.
 #[derive(Debug)]
 pub(super) struct WaitingMemory {
     records_max: i64,
@@ -35,19 +36,19 @@ impl WaitingMemory {
         self.records.load(Ordering::Relaxed) < self.records_max / 4
     }
 
-    pub(super) fn account(self: &Arc<Self>) -> Account {
-        Account { memory: Arc::clone(self), records: 0 }
+    pub(super) fn account(self: &Arc<Self>) -> MemoryAccount {
+        MemoryAccount { memory: Arc::clone(self), records: 0 }
     }
 }
 
 /// One share-partition's part of the `WaitingMemory`, which is returned on drop.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct MemoryAccount {
     memory: Arc<WaitingMemory>,
     records: i64,
 }
 
-impl Account {
+impl MemoryAccount {
     pub(super) fn set(&mut self, records: i64) {
         if records != self.records {
             self.memory.records.fetch_add(records - self.records, Ordering::Relaxed);
@@ -63,7 +64,7 @@ impl Account {
     }
 }
 
-impl Drop for Account {
+impl Drop for MemoryAccount {
     fn drop(&mut self) {
         self.set(0);
     }

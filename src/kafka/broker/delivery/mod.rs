@@ -4,9 +4,9 @@
 //! The *store* is the share coordinator, which persists that state.
 //!
 //! `read` offers batches to the state, and `store` keeps the coordinator's copy current.
-//! `dead_letters` sends the records that are given up to `deposit`, on the dead-letter partition's
-//! leader. `holds` keeps a letter from deletion while a search may need it. `sessions` tracks the
-//! members, and `inspection` reads the log without a fetch.
+//! `dead_letters` builds the letters of records that are given up, and `append_letters` appends
+//! them on the dead-letter partition's leader. `holds` keeps a letter from deletion while a search
+//! may need it. `sessions` tracks the members, and `inspection` reads the log without a fetch.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
@@ -50,7 +50,7 @@ pub(crate) use error::Error;
 pub use holds::DeadLetterTopics;
 pub(crate) use queue::Queue;
 pub(crate) use read::{FetchedRecords, Limits};
-pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
+pub(crate) use sessions::{Connection, Member, SessionError, SessionRequest};
 pub(crate) use waiters::Waiting;
 
 use crate::handles::Handles;
@@ -79,22 +79,24 @@ const DEAD_LETTER_LOCKS: usize = 64;
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
 
 /// The totals of closed queues, by group and topic.
-type Retired = BTreeMap<[String; 2], Totals>;
+type ClosedTotals = BTreeMap<[String; 2], Totals>;
 
 /// The share-partitions that this node leads, and its share sessions.
 #[derive(Debug)]
 pub struct Delivery {
-    host: Arc<Handles>,
-    /// Limits the deposits in flight to other nodes, because heartbeats share those connections.
+    handles: Arc<Handles>,
+    /// Limits the dead-letter calls in flight to other nodes, because heartbeats share those
+    /// connections.
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
-    /// With ACLs, the last quarter of the queue slots, of which each user gets a fifth.
-    last_slots: Option<Turns>,
+    /// Shares the last quarter of the queue slots among users, each of whom gets at most a fifth of
+    /// it. It is `None` without ACLs.
+    per_user_slots: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
-    clients_stop: OnceLock<Shutdown>,
+    client_shutdown: OnceLock<Shutdown>,
     /// The totals of closed queues. They are kept while another queue of the same group and topic
     /// is open, so that the sum never falls.
-    retired: Arc<Mutex<Retired>>,
+    closed_totals: Arc<Mutex<ClosedTotals>>,
     /// When the store last refused something for lack of space, on the monotonic clock.
     store_full_at_ms: Mutex<Option<i64>>,
     /// When the store last refused pages of a job index for lack of space.
@@ -104,7 +106,7 @@ pub struct Delivery {
     waiting_memory: Arc<memory::WaitingMemory>,
     /// The bytes of [`Pool::JOB_BATCHES`].
     batch_memory: Arc<Semaphore>,
-    deposits: Vec<tokio::sync::Mutex<()>>,
+    letter_locks: Vec<tokio::sync::Mutex<()>>,
 }
 
 fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
@@ -112,33 +114,33 @@ fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
 }
 
 /// Whether the slot's task has ended or is about to.
-fn is_over(slot: &Slot) -> bool {
+fn has_ended(slot: &Slot) -> bool {
     let is_loading = matches!(*slot.borrow(), None | Some(Err(Error::Downloading)));
     slot.has_changed().is_err() || (!is_loading && loaded(slot).is_none())
 }
 
 impl Delivery {
-    /// Creates the service. The caller must also run [`Self::oversee`].
-    pub fn new(host: Arc<Handles>) -> Arc<Self> {
-        let budget = host.config.memory_budget();
+    /// Creates the service. The caller must also run [`Self::run_background_tasks`].
+    pub fn new(handles: Arc<Handles>) -> Arc<Self> {
+        let budget = handles.config.memory_budget();
         let bytes = budget.share(Pool::DECODING);
         let decoders = (bytes / purlin_base::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
-        let has_tenants = host.config.access_policy().is_enabled();
+        let has_tenants = handles.config.access_policy().is_enabled();
         Arc::new(Self {
-            host,
+            handles,
             peer_slots: Semaphore::new(PEER_CALLS_MAX),
-            last_slots: has_tenants
+            per_user_slots: has_tenants
                 .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
-            clients_stop: OnceLock::new(),
-            retired: Arc::default(),
+            client_shutdown: OnceLock::new(),
+            closed_totals: Arc::default(),
             waiting_memory: memory::WaitingMemory::new(budget.share(Pool::WAITING_JOBS)),
             batch_memory: Arc::new(Semaphore::new(budget.share(Pool::JOB_BATCHES))),
             store_full_at_ms: Mutex::default(),
             index_full_at_ms: Mutex::default(),
             decoders: Arc::new(Semaphore::new(decoders)),
-            deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
+            letter_locks: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         })
     }
 
@@ -153,15 +155,15 @@ impl Delivery {
         if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
             return Ok(queue);
         }
-        let roles = Roles::new(self.host.node, &self.host.metadata, &self.host.table);
+        let roles = Roles::new(self.handles.node, &self.handles.metadata, &self.handles.table);
         roles.hold([Role::by_id(key.topic, key.partition)]).await;
-        let mut slot = self.slot(key, self.led(key)?, user)?;
+        let mut slot = self.slot(key, self.led_partition(key)?, user)?;
         let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
         result.ok().flatten().unwrap_or(Err(Error::Unavailable))
     }
 
-    fn led(&self, key: &Key) -> Result<Arc<Partition>, Error> {
-        let partition = self.host.table.by_id(key.topic, key.partition);
+    fn led_partition(&self, key: &Key) -> Result<Arc<Partition>, Error> {
+        let partition = self.handles.table.by_id(key.topic, key.partition);
         partition.filter(|partition| partition.is_leader()).ok_or(Error::NotLeader)
     }
 
@@ -173,14 +175,14 @@ impl Delivery {
     ) -> Result<Slot, Error> {
         let mut queues = self.queues.lock();
         match queues.get(key) {
-            Some(slot) if !is_over(slot) => return Ok(slot.clone()),
+            Some(slot) if !has_ended(slot) => return Ok(slot.clone()),
             None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
             _ => {}
         }
         // A queue that is loaded again must not lose its slot.
         let is_new = !queues.contains_key(key);
-        let contested = self.contested_slots(queues.len()).filter(|_| is_new);
-        let permit = contested
+        let user_limit = self.per_user_slot_limit(queues.len()).filter(|_| is_new);
+        let permit = user_limit
             .map(|turns| {
                 tokio::task::unconstrained(turns.take(user))
                     .now_or_never()
@@ -197,7 +199,7 @@ impl Delivery {
             let _permit = permit;
             let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
             let result = Queue::load(&this, key, partition, on_download).await;
-            this.note(result.as_ref().err());
+            this.record_store_error(result.as_ref().err());
             sender.send_replace(Some(result.clone()));
             if let Ok(queue) = result {
                 queue.run(&this).await;
@@ -207,30 +209,30 @@ impl Delivery {
     }
 
     /// The per-user limit on queue slots, once three quarters of the slots are taken.
-    fn contested_slots(&self, queues: usize) -> Option<&Turns> {
-        self.last_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
+    fn per_user_slot_limit(&self, queues: usize) -> Option<&Turns> {
+        self.per_user_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
     }
 
     /// Whether users with many queues may open no more.
     pub fn is_near_queue_limit(&self) -> bool {
-        self.contested_slots(self.queues.lock().len()).is_some()
+        self.per_user_slot_limit(self.queues.lock().len()).is_some()
     }
 
     /// The bytes that delivery uses of each of its memory pools.
     pub fn memory(&self) -> [(Pool, usize); 2] {
-        let batches = self.host.config.memory_budget().share(Pool::JOB_BATCHES);
+        let batches = self.handles.config.memory_budget().share(Pool::JOB_BATCHES);
         [
             (Pool::WAITING_JOBS, self.waiting_memory.bytes()),
             (Pool::JOB_BATCHES, batches.saturating_sub(self.batch_memory.available_permits())),
         ]
     }
 
-    fn all(&self) -> Vec<Arc<Queue>> {
+    fn loaded_queues(&self) -> Vec<Arc<Queue>> {
         self.queues.lock().values().filter_map(loaded).collect()
     }
 
     /// At most `count` of a group's queues.
-    fn of_group(&self, group: &Arc<str>, count: usize) -> Vec<Arc<Queue>> {
+    fn queues_of_group(&self, group: &Arc<str>, count: usize) -> Vec<Arc<Queue>> {
         let topic = TopicId([0; 16]);
         let first = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
         let queues = self.queues.lock();
@@ -238,26 +240,26 @@ impl Delivery {
         slots.filter_map(|(_, slot)| loaded(slot)).take(count).collect()
     }
 
-    /// Names the signal at which the node closes its clients' connections.
+    /// Sets the signal at which the node closes its clients' connections.
     pub(crate) fn serve_until(&self, stop: Shutdown) {
-        self.clients_stop.get_or_init(|| stop);
+        self.client_shutdown.get_or_init(|| stop);
     }
 
     /// Releases a member's records in all partitions, also in those that left its session.
     fn release_all(&self, group: &Arc<str>, owner: Owner) {
         // The connections close because this node stops, so the members still work on their
         // records.
-        if !self.clients_stop.get().is_some_and(Shutdown::has_begun) {
-            self.of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
+        if !self.client_shutdown.get().is_some_and(Shutdown::has_begun) {
+            self.queues_of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
         }
     }
 
     /// How long the group's records stay locked.
     pub(crate) fn lock_duration_ms(&self, group: &Arc<str>) -> i64 {
         // A queue has the settings resolved already.
-        let queue = self.of_group(group, 1).pop();
-        let known = queue.and_then(|queue| Some(queue.current().ok()?.settings.lock_duration_ms));
-        known.unwrap_or_else(|| self.host.coordinators.shares().settings(group).lock_duration_ms)
+        let queue = self.queues_of_group(group, 1).pop();
+        let known = queue.and_then(|queue| Some(queue.lock_refreshed().ok()?.settings.lock_duration_ms));
+        known.unwrap_or_else(|| self.handles.coordinators.shares().settings(group).lock_duration_ms)
     }
 }
 

@@ -5,7 +5,7 @@ use super::hazards::Backlog;
 use super::inspection::Inspection;
 use super::queue::{Queue, is_read_only};
 use super::state::Totals;
-use super::{Delivery, Error, is_over};
+use super::{Delivery, Error, has_ended};
 use crate::limits::delivery::{DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX};
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -32,12 +32,12 @@ const STORE_FULL_REPORT_MS: i64 = 60_000;
 
 impl Delivery {
     /// Discovers share-partitions, refreshes the queues and reports backlogs, until the node stops.
-    pub fn oversee(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(self.oversee_unboxed())
+    pub fn run_background_tasks(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_background_tasks_unboxed())
     }
 
-    async fn oversee_unboxed(self: Arc<Self>) {
-        let mut stop = self.host.stop.clone();
+    async fn run_background_tasks_unboxed(self: Arc<Self>) {
+        let mut stop = self.handles.stop.clone();
         let discovering = async {
             for round in 0..=usize::MAX {
                 self.discover(round).await;
@@ -48,9 +48,9 @@ impl Delivery {
             let mut first = 0_usize;
             loop {
                 pulse::sleep(Duration::from_millis(REFRESH_MS)).await;
-                self.queues.lock().retain(|_, slot| !is_over(slot));
-                self.forget_retired();
-                let mut queues = self.all();
+                self.queues.lock().retain(|_, slot| !has_ended(slot));
+                self.prune_closed_totals();
+                let mut queues = self.loaded_queues();
                 let mut inspection = Inspection::new(&self.waiting_memory);
                 // Start with the queues that the last inspection had no budget left for.
                 first = first.checked_rem(queues.len()).unwrap_or(0);
@@ -60,8 +60,8 @@ impl Delivery {
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
                     self.assess(&queue, &mut inspection).await;
-                    if let Ok(mut reader) = queue.turn.try_lock() {
-                        reader.recent.expire(self.host.clock.monotonic_ms());
+                    if let Ok(mut reader) = queue.reader.try_lock() {
+                        reader.recent.expire(self.handles.clock.monotonic_ms());
                     }
                     tokio::task::coop::consume_budget().await;
                 }
@@ -70,7 +70,7 @@ impl Delivery {
         };
         let reporting = async {
             loop {
-                let mut queues = self.all();
+                let mut queues = self.loaded_queues();
                 queues.retain(|queue| self.sessions.lock().has_group(&queue.key.group));
                 let keys = queues
                     .into_iter()
@@ -82,7 +82,7 @@ impl Delivery {
                     sleep(interval),
                     tokio::time::timeout(
                         interval,
-                        self.host.coordinators.shares().report_backlogs(keys)
+                        self.handles.coordinators.shares().report_backlogs(keys)
                     )
                 );
             }
@@ -97,43 +97,44 @@ impl Delivery {
     }
 
     async fn discover(self: &Arc<Self>, round: usize) {
-        let mut listed = self.host.coordinators.shares().led_here().await;
+        let mut listed = self.handles.coordinators.shares().led_here().await;
         {
             let queues = self.queues.lock();
-            listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
+            listed.retain(|entry| queues.get(&entry.key).is_none_or(has_ended));
         }
-        listed.sort_dyn_by_key(|one| !one.has_archiving);
-        let free_slots = self.kept_queues_max().saturating_sub(self.queues.lock().len());
+        listed.sort_dyn_by_key(|entry| !entry.has_archiving);
+        let free_slots = self.idle_unload_threshold().saturating_sub(self.queues.lock().len());
         // Share-partitions beyond the free slots are loaded in turns, so that one with a backlog
         // can displace one without.
-        let sure =
-            free_slots.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
-        let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
-        let turn = seen.checked_rem(listed.len() - sure).unwrap_or(0);
-        listed[sure..].rotate_left(turn);
+        let always_loaded =
+            free_slots.max(listed.partition_point(|entry| entry.has_archiving)).min(listed.len());
+        let already_rotated = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
+        let turn = already_rotated.checked_rem(listed.len() - always_loaded).unwrap_or(0);
+        listed[always_loaded..].rotate_left(turn);
         let is_turn = round.is_multiple_of(DISCOVERY_ROUNDS_PER_TURN);
-        listed.truncate(if is_turn { sure + DISCOVERY_LOADS_MAX } else { sure });
-        for some in listed.chunks(DISCOVERY_LOADS_MAX) {
-            let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key, "")).collect();
+        listed.truncate(if is_turn { always_loaded + DISCOVERY_LOADS_MAX } else { always_loaded });
+        for chunk in listed.chunks(DISCOVERY_LOADS_MAX) {
+            let loads: Vec<_> = chunk.iter().map(|entry| self.queue(&entry.key, "")).collect();
             // The next round tries the failed ones again.
             join_all(loads).await;
         }
     }
 
-    /// Inspects a queue's log, and finds out what retention has taken from it, or is about to.
+    /// Inspects a queue's log, and finds out which unfinished records retention has deleted, or is
+    /// about to delete.
     async fn assess(&self, queue: &Queue, inspection: &mut Inspection<'_>) {
-        let host = &self.host;
-        let image = self.host.metadata.image();
+        let handles = &self.handles;
+        let image = self.handles.metadata.image();
         let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
         let has_jobs = queue.lock().oldest.is_some();
-        let config = has_jobs.then(|| image.topic_config(topic, host.node, &host.statics()));
+        let config = has_jobs.then(|| image.topic_config(topic, handles.node, &handles.statics()));
         if !is_read_only(&image, &queue.partition) {
             inspection.inspect(queue, config.as_ref().is_some_and(|config| config.compact)).await;
         }
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
 
-            (inner.oldest, inner.offsets, inner.hazards.take_unlogged())
+            (inner.oldest, inner.offsets, inner.risks.take_unlogged())
         };
         if records > 0 {
             let group = &*queue.key.group;
@@ -141,7 +142,7 @@ impl Delivery {
             purlin_base::warn!(?group, %partition, records, below = offsets.log_start.0, "unfinished records were deleted");
         }
         let (Some((oldest, time)), Some(config)) = (oldest, config) else {
-            return queue.lock().hazards.clear_risk();
+            return queue.lock().risks.clear_risk();
         };
         let remote_bytes =
             topic.bounds(queue.key.partition).pointer().map_or(0, |pointer| pointer.bytes);
@@ -150,50 +151,50 @@ impl Delivery {
             / offsets.log_end.since(offsets.log_start).max(1) as f64;
         let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
         let aged_from = image.retention_pauses(topic, queue.key.partition).aged_from(oldest, time);
-        let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(aged_from).0 };
-        queue.lock().hazards.assess(&config, &Backlog { oldest, age_ms, bytes });
+        let age_ms = if time.0 < 0 { 0 } else { handles.clock.now().since(aged_from).0 };
+        queue.lock().risks.assess(&config, &Backlog { oldest, age_ms, bytes });
     }
 
-    fn forget_retired(&self) {
-        if !self.retired.lock().is_empty() {
-            let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect_tree();
-            self.retired.lock().retain(|labels, _| open.contains(labels));
+    fn prune_closed_totals(&self) {
+        if !self.closed_totals.lock().is_empty() {
+            let open: BTreeSet<_> = self.loaded_queues().iter().map(|queue| queue.labels()).collect_tree();
+            self.closed_totals.lock().retain(|labels, _| open.contains(labels));
         }
     }
 
     /// The totals by group and topic, including those of partitions that have moved away.
     pub fn totals(&self) -> BTreeMap<[String; 2], Totals> {
-        let retired = self.retired.lock().clone();
+        let closed_totals = self.closed_totals.lock().clone();
         let mut all = BTreeMap::new();
-        for queue in self.all() {
-            let before = |labels: &[String; 2]| retired.get(labels).copied().unwrap_or_default();
+        for queue in self.loaded_queues() {
+            let before = |labels: &[String; 2]| closed_totals.get(labels).copied().unwrap_or_default();
             all.entry(queue.labels()).or_insert_with_key(before).add(queue.lock().state.totals());
         }
         all
     }
 
-    /// The figures of the share-partitions that this node leads. Takes no partition's lock.
+    /// The metrics of the share-partitions that this node leads. Takes no partition's lock.
     pub fn figures(&self) -> Vec<QueueFigures> {
-        let now = self.host.clock.now();
-        self.all().iter().map(|queue| queue.figures(self.host.node, now)).collect()
+        let now = self.handles.clock.now();
+        self.loaded_queues().iter().map(|queue| queue.figures(self.handles.node, now)).collect()
     }
 
     /// Remembers the errors of the store that no other finding explains.
-    pub(super) fn note(&self, error: Option<&Error>) {
+    pub(super) fn record_store_error(&self, error: Option<&Error>) {
         if error == Some(&Error::StoreFull) {
-            *self.store_full_at_ms.lock() = Some(self.host.clock.monotonic_ms());
+            *self.store_full_at_ms.lock() = Some(self.handles.clock.monotonic_ms());
         }
     }
 
     /// Whether the store has recently refused something for lack of space.
     pub fn is_store_full(&self) -> bool {
-        let now_ms = self.host.clock.monotonic_ms();
+        let now_ms = self.handles.clock.monotonic_ms();
         self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
     /// Whether the store has recently refused pages of a job index for lack of space.
     pub fn is_index_full(&self) -> bool {
-        let now_ms = self.host.clock.monotonic_ms();
+        let now_ms = self.handles.clock.monotonic_ms();
         self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
@@ -212,7 +213,7 @@ impl Queue {
     /// Reads the timestamp of the oldest unfinished record, if that has changed.
     async fn refresh(&self) -> Result<(), Error> {
         let offset = {
-            let mut inner = self.current()?;
+            let mut inner = self.lock_refreshed()?;
             let offset = inner.state.oldest().max(inner.offsets.log_start);
             if offset >= inner.offsets.high_watermark {
                 inner.oldest = None;
@@ -245,7 +246,7 @@ impl Queue {
             header.record_timestamp(0)
         };
         let mut inner = self.lock();
-        // A marker at the end is no job.
+        // A transaction marker at the end of the log is not a job.
         inner.oldest = (!header.is_control() || offset.next() < inner.offsets.high_watermark)
             .then_some((offset, first));
         Ok(())
@@ -275,7 +276,7 @@ impl Queue {
                 delayed: counts.delayed,
                 behind_key: counts.behind_key,
                 is_full: inner.state.is_full(inner.readable_end()),
-                ..inner.hazards.figures(self.clock.monotonic_ms(), now)
+                ..inner.risks.figures(self.clock.monotonic_ms(), now)
             },
         }
     }

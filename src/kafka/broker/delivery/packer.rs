@@ -20,7 +20,8 @@ const DEAD_LETTER_CALL_BYTES: usize = 1 << 20;
 /// A placeholder timestamp. The leader of the dead-letter partition sets the real one.
 const NO_TIME: TimestampMs = TimestampMs(0);
 
-pub(super) struct Packer {
+/// Fills one batch with the letters that are due, in order of offset.
+pub(super) struct LetterBatchBuilder {
     source: Source,
     source_id: TopicId,
     due: VecDeque<DeadLetter>,
@@ -29,7 +30,7 @@ pub(super) struct Packer {
     bytes_max: usize,
 }
 
-impl Packer {
+impl LetterBatchBuilder {
     pub(super) fn new(
         source: Source,
         source_id: TopicId,
@@ -51,11 +52,11 @@ impl Packer {
     }
 
     /// Adds the next letter. If the batch is full, the rest is left for the next call.
-    fn add(&mut self, copy: Option<Record>, remark: Option<OptionalHeader>) {
+    fn add(&mut self, copy: Option<Record>, extra_header: Option<OptionalHeader>) {
         let Some(&due) = self.due.front() else { return };
         let has_copy = copy.is_some();
         let Record { key, value, headers, .. } =
-            self.source.letter(self.source_id, due, copy.unwrap_or_default(), remark);
+            self.source.letter(self.source_id, due, copy.unwrap_or_default(), extra_header);
         let key = key.as_deref();
         let value = value.as_deref();
         let bytes = record_bytes(key, value, &headers);
@@ -69,9 +70,9 @@ impl Packer {
             self.due.pop_front();
             return;
         }
-        let mut alone = BatchBuilder::new(Compression::Zstd);
-        alone.append(NO_TIME, key, value, &headers);
-        self.compressed = Some(alone.build())
+        let mut single_letter_batch = BatchBuilder::new(Compression::Zstd);
+        single_letter_batch.append(NO_TIME, key, value, &headers);
+        self.compressed = Some(single_letter_batch.build())
             .filter(|batch| batch.len() <= self.bytes_max && bytes <= DECOMPRESSED_BYTES_MAX);
         match self.compressed {
             Some(_) => self.due.clear(),
@@ -98,7 +99,7 @@ impl Packer {
             if self.next_offset().is_none_or(|next| next >= header.next_offset()) {
                 continue;
             }
-            let remark = match isolation {
+            let extra_header = match isolation {
                 Isolation::ReadUncommitted => header.is_transactional().then_some(UNDECIDED),
                 Isolation::ReadCommitted => (!is_committed).then_some(ABORTED),
             };
@@ -107,7 +108,7 @@ impl Packer {
                 let offset = header.base_offset.plus(record.offset_delta.into());
                 self.add_headers_only(offset);
                 match self.next_offset() {
-                    Some(next) if next == offset => self.add(Some(record), remark),
+                    Some(next) if next == offset => self.add(Some(record), extra_header),
                     Some(_) => {}
                     None => break,
                 }

@@ -1,7 +1,7 @@
 //! Encodes and decodes a page of the job index. FORMAT.md has the layout.
 
 use super::batches::KeySeed;
-use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, ScannedRecord};
+use super::state::{PageContents, KeyHash, PAGE_JOBS_MAX, Page, ScannedRecord};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_coordinator::share::IndexPage;
 
@@ -48,9 +48,9 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     bytes.split_off(..N)?.try_into().ok()
 }
 
-fn take_header(bytes: &mut &[u8]) -> Option<(Contents, PageMetadata)> {
+fn take_header(bytes: &mut &[u8]) -> Option<(PageContents, PageMetadata)> {
     let [head] = take::<1>(bytes).filter(|[head]| head >> FLAG_BITS == 0)?;
-    let contents = Contents { has_keys: head & HAS_KEY != 0, has_times: head & HAS_TIME != 0 };
+    let contents = PageContents { has_keys: head & HAS_KEY != 0, has_times: head & HAS_TIME != 0 };
     let leader_epoch = LeaderEpoch(i32::from_be_bytes(take(bytes)?));
     let seed = take(bytes)?;
     let delay_ms = i64::from_be_bytes(take(bytes)?);
@@ -59,13 +59,13 @@ fn take_header(bytes: &mut &[u8]) -> Option<(Contents, PageMetadata)> {
     Some((contents, PageMetadata { leader_epoch, seed, longest_delay }))
 }
 
-pub(super) fn encode(page: &Page, stamp: &PageMetadata) -> IndexPage {
+pub(super) fn encode(page: &Page, page_metadata: &PageMetadata) -> IndexPage {
     let mut out = Vec::new();
     if !page.jobs.is_empty() {
-        let (delay_ms, offset) = stamp.longest_delay.unwrap_or((0, Offset::NONE));
+        let (delay_ms, offset) = page_metadata.longest_delay.unwrap_or((0, Offset::NONE));
         out.push(flags(page.contents.has_keys, page.contents.has_times));
-        out.extend(stamp.leader_epoch.0.to_be_bytes());
-        out.extend(stamp.seed);
+        out.extend(page_metadata.leader_epoch.0.to_be_bytes());
+        out.extend(page_metadata.seed);
         out.extend(delay_ms.to_be_bytes());
         out.extend(offset.0.to_be_bytes());
     }
@@ -96,13 +96,13 @@ pub(super) fn has_times(stored: &IndexPage) -> bool {
     take_header(&mut &*stored.bytes).is_some_and(|(contents, _)| contents.has_times)
 }
 
-pub(super) fn stamp_of(stored: &IndexPage) -> Option<PageMetadata> {
-    take_header(&mut &*stored.bytes).map(|(_, stamp)| stamp)
+pub(super) fn metadata_of(stored: &IndexPage) -> Option<PageMetadata> {
+    take_header(&mut &*stored.bytes).map(|(_, page_metadata)| page_metadata)
 }
 
 fn parse(stored: &IndexPage) -> Option<(Page, PageMetadata)> {
     let bytes = &mut &*stored.bytes;
-    let (contents, stamp) = take_header(bytes)?;
+    let (contents, page_metadata) = take_header(bytes)?;
     let mut jobs = Vec::with_capacity(bytes.len().min(PAGE_JOBS_MAX));
     let mut next = stored.first.0;
     let mut time_ms = 0_i64;
@@ -121,7 +121,7 @@ fn parse(stored: &IndexPage) -> Option<(Page, PageMetadata)> {
         }
         jobs.push(job);
     }
-    Some((Page { first: stored.first, contents, jobs }, stamp))
+    Some((Page { first: stored.first, contents, jobs }, page_metadata))
 }
 
 /// Decodes a page. The result is empty if the page is malformed, has another seed, or reaches
@@ -133,7 +133,7 @@ pub(super) fn decode(
     epoch_end: impl FnOnce(LeaderEpoch) -> Offset,
 ) -> Page {
     parse(stored)
-        .filter(|(page, stamp)| stamp.seed == seed && page.end() <= epoch_end(stamp.leader_epoch))
+        .filter(|(page, page_metadata)| page_metadata.seed == seed && page.end() <= epoch_end(page_metadata.leader_epoch))
         .map_or_else(|| Page::empty(stored.first), |(page, _)| page)
 }
 
@@ -149,21 +149,21 @@ mod tests {
             deliver_at: at.map(TimestampMs),
         };
         let jobs = [(7, 0, Some(i64::MAX)), (8, u64::MAX, None), (900, 1, Some(-5))].map(job);
-        let contents = Contents { has_keys: true, has_times: true };
+        let contents = PageContents { has_keys: true, has_times: true };
         let page = Page { first: Offset(7), contents, jobs: jobs.into() };
-        let stamp = PageMetadata {
+        let page_metadata = PageMetadata {
             leader_epoch: LeaderEpoch(3),
             seed: [1; 16],
             longest_delay: Some((9, Offset(7))),
         };
-        let mut stored = encode(&page, &stamp);
-        assert_eq!(stamp_of(&stored), Some(stamp));
-        assert_eq!(decode(&stored, stamp.seed, |_| Offset(901)), page);
-        assert_eq!(decode(&stored, stamp.seed, |_| Offset(900)).jobs, []);
+        let mut stored = encode(&page, &page_metadata);
+        assert_eq!(metadata_of(&stored), Some(page_metadata));
+        assert_eq!(decode(&stored, page_metadata.seed, |_| Offset(901)), page);
+        assert_eq!(decode(&stored, page_metadata.seed, |_| Offset(900)).jobs, []);
         assert_eq!(decode(&stored, [2; 16], |_| Offset(901)).jobs, []);
         while !stored.bytes.is_empty() {
             stored.bytes.truncate(stored.bytes.len() - 1);
-            assert!(jobs[..2].starts_with(&decode(&stored, stamp.seed, |_| Offset(901)).jobs));
+            assert!(jobs[..2].starts_with(&decode(&stored, page_metadata.seed, |_| Offset(901)).jobs));
         }
     }
 }

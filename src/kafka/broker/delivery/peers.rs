@@ -1,7 +1,7 @@
-//! Calls between partition leaders.
+//! The RPCs with which nodes append dead letters and collect each other's queue metrics.
 
 use super::Delivery;
-use super::deposit::{Deposit, Deposited, Failure};
+use super::deposit::{AppendLettersRequest, AppendLettersResponse, Failure};
 use crate::limits::delivery::DEAD_LETTER_CALL_MS;
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Deadline of a call for another node's figures.
+/// Deadline of a call for another node's queue metrics.
 const FIGURES_CALL_MS: u64 = 2_000;
 
-const DEPOSIT_LIMIT: Duration = Duration::from_millis(DEAD_LETTER_CALL_MS);
+const APPEND_LETTERS_TIMEOUT: Duration = Duration::from_millis(DEAD_LETTER_CALL_MS);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Call {
-    Deposit(Deposit, Reply<Result<Deposited, Failure>>),
+    AppendLetters(AppendLettersRequest, Reply<Result<AppendLettersResponse, Failure>>),
     /// This call was replaced by `FiguresWithWaits` and is declined. It stays so that the variants
     /// keep their indexes on the wire.
     Figures(Reply<Vec<QueueFigures>>),
@@ -32,7 +32,7 @@ impl Message for Call {
 
     fn limit(&self) -> Duration {
         match self {
-            Self::Deposit(..) => DEPOSIT_LIMIT,
+            Self::AppendLetters(..) => APPEND_LETTERS_TIMEOUT,
             _ => Duration::from_millis(FIGURES_CALL_MS),
         }
     }
@@ -47,7 +47,7 @@ impl Delivery {
         let this = Arc::clone(self);
         let respond = async move |call| {
             Some(match call {
-                Call::Deposit(deposit, reply) => reply.with(&this.deposit_here(deposit).await),
+                Call::AppendLetters(request, reply) => reply.with(&this.append_letters_locally(request).await),
                 Call::Figures(_) => return None,
                 Call::FiguresWithWaits(reply) => reply.with(&Vec::from_iter(
                     this.figures().into_iter().map(|figures| (figures.waits.clone(), figures)),
@@ -56,21 +56,21 @@ impl Delivery {
         };
         Box::pin(async move {
             let call = call.decode()?;
-            // A deposit bounds its own waits, and keeps its lock until its letters are stored.
-            self.host.peers.serve(Duration::MAX, async move { respond(call).await }).await
+            // An append bounds its own waits, and keeps its lock until its letters are stored.
+            self.handles.peers.serve(Duration::MAX, async move { respond(call).await }).await
         })
     }
 
-    /// Runs a deposit on the leader of its partition.
-    pub(super) async fn deposit(&self, deposit: Deposit) -> Result<Deposited, Failure> {
-        let image = self.host.metadata.image();
-        let topic = image.topic_by_id(deposit.topic);
+    /// Appends dead letters on the leader of their partition.
+    pub(super) async fn append_letters(&self, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
+        let image = self.handles.metadata.image();
+        let topic = image.topic_by_id(request.topic);
         let topic = topic.ok_or_else(|| Failure::Transient("the topic was deleted".to_owned()))?;
-        let name = format!("{}-{}", topic.name, deposit.partition.0);
-        let result = match topic.partition(deposit.partition).and_then(|state| state.leader) {
+        let name = format!("{}-{}", topic.name, request.partition.0);
+        let result = match topic.partition(request.partition).and_then(|state| state.leader) {
             None => Err(Failure::Transient("it has no leader".to_owned())),
-            Some(leader) if leader == self.host.node => self.deposit_here(deposit).await,
-            Some(leader) => self.deposit_on(leader, deposit).await,
+            Some(leader) if leader == self.handles.node => self.append_letters_locally(request).await,
+            Some(leader) => self.append_letters_on(leader, request).await,
         };
         result.map_err(|failure| match failure {
             Failure::Transient(why) => Failure::Transient(format!("{name}: {why}")),
@@ -78,27 +78,27 @@ impl Delivery {
         })
     }
 
-    async fn deposit_on(&self, node: NodeId, deposit: Deposit) -> Result<Deposited, Failure> {
+    async fn append_letters_on(&self, node: NodeId, request: AppendLettersRequest) -> Result<AppendLettersResponse, Failure> {
         let failed = |why: &str| Failure::Transient(format!("node {node} did not respond: {why}"));
-        let slot = timeout(DEPOSIT_LIMIT, self.peer_slots.acquire()).await;
+        let slot = timeout(APPEND_LETTERS_TIMEOUT, self.peer_slots.acquire()).await;
         let _slot = slot.map_err(|_| failed("too many calls are in flight"))?;
         let response =
-            self.host.peers.call(node, Request::new(|reply| Call::Deposit(deposit, reply))).await;
+            self.handles.peers.call(node, Request::new(|reply| Call::AppendLetters(request, reply))).await;
         response.map_err(|error| failed(&error.to_string()))?
     }
 
     async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, purlin_rpc::Error> {
-        let all = self.host.peers.call(node, Request::new(Call::FiguresWithWaits)).await?;
+        let all = self.handles.peers.call(node, Request::new(Call::FiguresWithWaits)).await?;
         Ok(all.into_iter().map(|(waits, figures)| QueueFigures { waits, ..figures }).collect())
     }
 
-    /// The figures of all nodes that are alive.
+    /// The queue metrics of all nodes that are alive.
     pub async fn cluster_figures(&self) -> ClusterQueues {
-        let image = self.host.metadata.image();
+        let image = self.handles.metadata.image();
         let mut all = ClusterQueues { partitions: self.figures(), unreachable: Vec::new() };
         let others = image.brokers_alive().map(|broker| broker.id);
         let calls = others
-            .filter(|node| *node != self.host.node)
+            .filter(|node| *node != self.handles.node)
             .map(|node| async move { (node, self.figures_of(node).await) });
         for (node, figures) in join_all(calls.collect::<Vec<_>>()).await {
             match figures {

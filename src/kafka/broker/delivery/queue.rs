@@ -2,13 +2,13 @@
 
 use super::batches::KeySeed;
 use super::delay_watch::DelayWatch;
-use super::hazards::Hazards;
-use super::memory::Account;
+use super::hazards::RiskTracker;
+use super::memory::MemoryAccount;
 use super::read_ahead::ReadAhead;
 use super::state::{Ack, Owner, Policy, ReceiptAck, ReceiptAckResult, SharePartition, Stored};
-use super::unpacked::Recent;
+use super::unpacked::UnpackedCache;
 use super::waiters::{Waiters, Waiting};
-use super::{Delivery, Error, Retired, pages, read, stored};
+use super::{Delivery, Error, ClosedTotals, pages, read, stored};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{rng, spawn};
@@ -39,7 +39,7 @@ pub(crate) struct Queue {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) decoders: Arc<Semaphore>,
     metadata: purlin_metadata::Handle,
-    retired: Arc<Mutex<Retired>>,
+    closed_totals: Arc<Mutex<ClosedTotals>>,
     /// The state. If this mutex is poisoned, the queue is fenced, because a change may be half
     /// done.
     inner: std::sync::Mutex<Inner>,
@@ -47,16 +47,17 @@ pub(crate) struct Queue {
     /// Whether the queue had no ready record at some time since the last report of backlogs.
     pub(super) was_idle: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
-    pub(super) turn: tokio::sync::Mutex<read::Reader>,
+    pub(super) reader: tokio::sync::Mutex<read::Reader>,
     pub(super) waiters: Arc<Waiters>,
     /// Wakes the task that talks to the store.
-    pub(super) work: Notify,
+    pub(super) store_wakeup: Notify,
     /// Wakes the task that writes dead letters.
-    pub(super) letters: Notify,
+    pub(super) letters_wakeup: Notify,
     /// Wakes the task that watches downloads.
-    pub(super) downloads: Notify,
+    pub(super) downloads_wakeup: Notify,
 }
 
+/// The mutable state of a queue.
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) state: SharePartition,
@@ -64,7 +65,7 @@ pub(super) struct Inner {
     /// The applied count of the metadata that `settings` came from. `None` makes them be read
     /// again.
     pub(super) applied_count: Option<u64>,
-    /// The partition's offsets as of the last [`Queue::current`].
+    /// The partition's offsets as of the last [`Queue::lock_refreshed`].
     pub(super) offsets: Offsets,
     /// The requests that wait for the next call to the store, at most one per client connection.
     pub(super) tickets: Vec<Ticket>,
@@ -79,9 +80,9 @@ pub(super) struct Inner {
     pub(super) oldest_downloaded_at_ms: Option<i64>,
     /// Why dead letters cannot be written, for the health report.
     pub(super) problem: Option<String>,
-    pub(super) hazards: Hazards,
+    pub(super) risks: RiskTracker,
     pub(super) delay_watch: DelayWatch,
-    memory: Account,
+    memory: MemoryAccount,
 }
 
 impl Inner {
@@ -103,6 +104,7 @@ impl Inner {
         }
     }
 
+    /// Returns a receiver for the outcome of the next call to the store.
     pub(super) fn ticket(&mut self) -> oneshot::Receiver<Result<(), Error>> {
         // Drop the tickets of clients that left while the store was down.
         if self.tickets.len() == self.tickets.capacity() {
@@ -120,7 +122,7 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Policy {
+fn policy(settings: &ShareSettings, has_delays: bool, memory: &MemoryAccount) -> Policy {
     Policy {
         lock_ms: settings.lock_duration_ms,
         delivery_limit: settings.delivery_limit,
@@ -175,45 +177,45 @@ async fn first_offset(
     if may_download {
         on_download();
     }
-    let found = partition.lookups().list_offset(spec, isolation, epoch).await;
-    if may_download && found.is_err() {
+    let resolved = partition.lookups().list_offset(spec, isolation, epoch).await;
+    if may_download && resolved.is_err() {
         // The next fetch starts another load, which costs a write to the store.
         tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
     }
-    let mut found = found?.offset;
+    let mut resolved = resolved?.offset;
     // The leader epoch has changed since the group subscribed. Jobs of later epochs are newer than
     // the group, so they must not be skipped.
     if let Some(initial) = initial.filter(|initial| *initial < epoch && spec == OffsetSpec::Latest)
     {
-        found = found.min(partition.lookups().epoch_end_offset(epoch, initial)?.1);
+        resolved = resolved.min(partition.lookups().epoch_end_offset(epoch, initial)?.1);
     }
-    Ok(if found == Offset::NONE { end } else { found })
+    Ok(if resolved == Offset::NONE { end } else { resolved })
 }
 
 impl Queue {
-    /// Takes the stored state over from earlier leaders.
+    /// Claims the stored state, which fences earlier leaders, and builds the queue from it.
     pub(super) async fn load(
         delivery: &Delivery,
         key: Key,
         partition: Arc<Partition>,
         on_download: impl FnOnce(),
     ) -> Result<Arc<Self>, Error> {
-        let host = &delivery.host;
+        let handles = &delivery.handles;
         let began = Instant::now();
         let epoch = partition.in_epoch(LeaderEpoch::NONE).offsets()?.leader_epoch;
         let not_leader = |error| if error == Error::Fenced { Error::NotLeader } else { error };
-        let claimed = host.coordinators.shares().claim(key.clone(), epoch).await;
+        let claimed = handles.coordinators.shares().claim(key.clone(), epoch).await;
         let (claimed, expired) = claimed.map_err(Error::from).map_err(not_leader)?;
-        let settings = host.coordinators.shares().settings(&key.group);
+        let settings = handles.coordinators.shares().settings(&key.group);
         let start = match claimed.start {
             Some(start) => start,
             None => {
-                let initial = host.coordinators.shares().initial_epoch(&key).await?;
+                let initial = handles.coordinators.shares().initial_epoch(&key).await?;
                 first_offset(
                     &partition,
                     &settings,
                     (initial, epoch),
-                    host.clock.earliest(),
+                    handles.clock.earliest(),
                     on_download,
                 )
                 .await?
@@ -222,29 +224,29 @@ impl Queue {
         let token = claimed.token;
         if claimed.start.is_none() {
             let stored = Stored { start, ranges: Vec::new(), mark: None };
-            host.coordinators
+            handles.coordinators
                 .shares()
                 .write(stored::to_write(&stored, key.clone(), token, 1), expired, Vec::new())
                 .await?;
         }
         let offsets = partition.in_epoch(epoch).offsets()?;
-        let index = host.coordinators.shares().read_index(&key, token).await?;
+        let index = handles.coordinators.shares().read_index(&key, token).await?;
         let mut memory = delivery.waiting_memory.account();
         let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
         let policy = policy(&settings, delay_watch.reads_times(&settings), &memory);
         // Loads that run side by side must not count on the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
-        let stamps = || index.iter().filter_map(pages::stamp_of);
-        let seed = stamps().next().map_or_else(rng::id_bytes, |stamp| stamp.seed);
-        let delays = stamps().filter_map(|stamp| stamp.longest_delay);
+        let all_page_metadata = || index.iter().filter_map(pages::metadata_of);
+        let seed = all_page_metadata().next().map_or_else(rng::id_bytes, |page_metadata| page_metadata.seed);
+        let delays = all_page_metadata().filter_map(|page_metadata| page_metadata.longest_delay);
         let longest_delay = delays.filter(|(_, offset)| settings.delays && *offset >= start).max();
-        let is_copy = is_read_only(&host.metadata.image(), &partition);
+        let is_copy = is_read_only(&handles.metadata.image(), &partition);
         let log = Arc::clone(&partition);
-        let now_ms = host.clock.monotonic_ms();
+        let now_ms = handles.clock.monotonic_ms();
         let load = move || {
             let end = |epoch| if is_copy { Offset::ZERO } else { epoch_end(&log, epoch) };
             let pages = index.into_iter().map(|page| pages::decode(&page, seed, end));
-            let stored = stored::of_claim(&claimed, start);
+            let stored = stored::from_claim(&claimed, start);
             SharePartition::load(stored, pages, policy, offsets.log_end, now_ms)
         };
         let state = spawn::blocking("load share state", load).await.ok_or(Error::Unavailable)?;
@@ -252,7 +254,7 @@ impl Queue {
         let inner = Inner {
             state,
             memory,
-            hazards: Hazards::new(expired, longest_delay),
+            risks: RiskTracker::new(expired, longest_delay),
             delay_watch,
             settings,
             applied_count: None,
@@ -271,23 +273,23 @@ impl Queue {
             seed,
             partition,
             leader_epoch: AtomicI32::new(epoch.0),
-            shares: Arc::clone(host.coordinators.shares()),
-            clock: Arc::clone(&host.clock),
+            shares: Arc::clone(handles.coordinators.shares()),
+            clock: Arc::clone(&handles.clock),
             decoders: Arc::clone(&delivery.decoders),
-            metadata: host.metadata.clone(),
-            retired: Arc::clone(&delivery.retired),
+            metadata: handles.metadata.clone(),
+            closed_totals: Arc::clone(&delivery.closed_totals),
             inner: std::sync::Mutex::new(inner),
             is_closed: AtomicBool::new(false),
             was_idle: AtomicBool::new(true),
-            turn: tokio::sync::Mutex::new(read::Reader {
-                sizes: read::Sizes::default(),
+            reader: tokio::sync::Mutex::new(read::Reader {
+                sizes: read::SizeEstimates::default(),
                 ahead: ReadAhead::default(),
-                recent: Recent::new(Arc::clone(&delivery.batch_memory)),
+                recent: UnpackedCache::new(Arc::clone(&delivery.batch_memory)),
             }),
             waiters: Arc::default(),
-            work: Notify::new(),
-            letters: Notify::new(),
-            downloads: Notify::new(),
+            store_wakeup: Notify::new(),
+            letters_wakeup: Notify::new(),
+            downloads_wakeup: Notify::new(),
         }))
     }
 
@@ -301,9 +303,9 @@ impl Queue {
             }
         }
         let _closer = Closer(self);
-        let mut stop = delivery.host.stop.clone();
+        let mut stop = delivery.handles.stop.clone();
         tokio::select! {
-            error = self.keep_stored(delivery) => self.close(error),
+            error = self.run_store_writer(delivery) => self.close(error),
             () = self.write_dead_letters(delivery) => {}
             () = self.watch_downloads() => {}
             () = stop.wait() => {}
@@ -318,12 +320,12 @@ impl Queue {
         let mut inner = self.lock();
         let error = inner.closed.get_or_insert(error).clone();
         if !self.is_closed.swap(true, Ordering::AcqRel) {
-            self.retired.lock().entry(self.labels()).or_default().add(inner.state.totals());
+            self.closed_totals.lock().entry(self.labels()).or_default().add(inner.state.totals());
         }
         for ticket in inner.tickets.drain(..) {
             drop(ticket.send(Err(error.clone())));
         }
-        self.work.notify_one();
+        self.store_wakeup.notify_one();
         self.waiters.wake_all();
     }
 
@@ -331,6 +333,7 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the partition's offsets, or closes the queue if this node's leadership has ended.
     pub(super) fn check_leader(&self) -> Result<Offsets, Error> {
         let known = self.leader_epoch.load(Ordering::Acquire);
         let offsets =
@@ -350,7 +353,7 @@ impl Queue {
     }
 
     /// Locks the state, after bringing it up to date with the time, the log and the settings.
-    pub(super) fn current(&self) -> Result<MutexGuard<'_, Inner>, Error> {
+    pub(super) fn lock_refreshed(&self) -> Result<MutexGuard<'_, Inner>, Error> {
         if self.inner.is_poisoned() {
             self.close(Error::Fenced);
         }
@@ -378,26 +381,26 @@ impl Queue {
             state.set_time(time);
         }
         if inner.state.advance(self.clock.monotonic_ms(), offsets.log_start) || has_changed {
-            self.work.notify_one();
+            self.store_wakeup.notify_one();
             self.waiters.wake_one();
         }
         Ok(inner)
     }
 
     /// Registers a waiting fetch, so that `wake` is notified when there may be records.
-    pub(crate) fn wait_with(&self, wake: &Arc<Notify>) -> Waiting {
+    pub(crate) fn register_waiter(&self, wake: &Arc<Notify>) -> Waiting {
         Waiting::new(Arc::clone(&self.waiters), Arc::clone(&self.partition), Arc::clone(wake))
     }
 
     /// Applies acknowledgements, and waits until they are stored. After an error they are undone.
     pub(crate) async fn acknowledge(&self, owner: Owner, acks: &[Ack]) -> Result<(), Error> {
         let ticket = {
-            let mut inner = self.current()?;
+            let mut inner = self.lock_refreshed()?;
             let needs_write = inner.state.acknowledge(owner, acks, self.clock.monotonic_ms())?;
             needs_write.then(|| inner.ticket())
         };
         match ticket {
-            Some(ticket) => self.outcome(ticket).await,
+            Some(ticket) => self.wait_for_store_call(ticket).await,
             None => Ok(()),
         }
     }
@@ -414,18 +417,18 @@ impl Queue {
                 let all = acks.iter().cloned().zip(&mut results);
                 let (open, slots): (Vec<_>, Vec<_>) =
                     all.filter(|(_, result)| **result == ReceiptAckResult::Undecided).unzip();
-                let mut inner = self.current()?;
-                let found = inner.state.acknowledge_receipts(&open, self.clock.monotonic_ms())?;
-                slots.into_iter().zip(found).for_each(|(slot, result)| *slot = result);
+                let mut inner = self.lock_refreshed()?;
+                let resolved = inner.state.acknowledge_receipts(&open, self.clock.monotonic_ms())?;
+                slots.into_iter().zip(resolved).for_each(|(slot, result)| *slot = result);
                 inner.ticket()
             };
-            self.outcome(ticket).await?;
+            self.wait_for_store_call(ticket).await?;
         }
         Ok(results)
     }
 
     /// Notes a reader that has no session.
-    pub(crate) fn note_poll(&self) {
+    pub(crate) fn record_poll(&self) {
         self.lock().polled_at = Some(Instant::now());
     }
 
@@ -440,20 +443,20 @@ impl Queue {
                 None => inner.ticket(),
             }
         };
-        self.outcome(ticket).await
+        self.wait_for_store_call(ticket).await
     }
 
-    pub(super) async fn outcome(
+    pub(super) async fn wait_for_store_call(
         &self,
         ticket: oneshot::Receiver<Result<(), Error>>,
     ) -> Result<(), Error> {
-        self.work.notify_one();
+        self.store_wakeup.notify_one();
         ticket.await.unwrap_or(Err(Error::NotLeader))
     }
 
     pub(super) fn release_all(&self, owner: Owner) {
         if self.lock().state.release_all(owner) {
-            self.work.notify_one();
+            self.store_wakeup.notify_one();
             self.waiters.wake_one();
         }
     }

@@ -1,10 +1,10 @@
 //! Reads the log for a fetch, and offers the batches to the state machine.
 
-use super::batches::{Parsed, Read};
+use super::batches::{ParsedBatches, Read};
 use super::queue::{Inner, Queue};
 use super::read_ahead::ReadAhead;
 use super::state::{Acquired, Acquisition, Batch, Owner, Scan};
-use super::unpacked::{self, Recent, Unpacked};
+use super::unpacked::{self, UnpackedCache, UnpackedBatch};
 use super::{Error, decode};
 use crate::limits::delivery::{
     CHECK_MS, FIRST_READ_BYTES, READ_BYTES_MAX, READS_PER_TURN_MAX, STORE_WAIT_MS,
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// What a fetch may still take.
+/// The limits on what a fetch may still acquire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits<'a> {
     pub(crate) batch: &'a Arc<BatchLimit>,
@@ -42,7 +42,7 @@ pub(crate) struct FetchedRecords {
     pub(crate) records: i64,
     /// Whether the response must have no other records, because this is a record's last attempt.
     pub(crate) is_alone: bool,
-    /// Whether the turn ended while deliverable records were left.
+    /// Whether the fetch used up its reads while deliverable records were left.
     pub(crate) has_more: bool,
     /// Whether the fetch got no records because the next ones are being downloaded from the bucket.
     pub(crate) is_downloading: bool,
@@ -53,8 +53,8 @@ pub(crate) struct FetchedRecords {
 /// The read state of a queue that one fetch leaves to the next.
 #[derive(Debug)]
 pub(super) struct Reader {
-    pub(super) sizes: Sizes,
-    pub(super) recent: Recent,
+    pub(super) sizes: SizeEstimates,
+    pub(super) recent: UnpackedCache,
     pub(super) ahead: ReadAhead,
 }
 
@@ -69,12 +69,12 @@ struct Fetch<'a> {
 
 /// The sizes in the last read, so that the next one is not much larger than needed.
 #[derive(Debug, Default)]
-pub(super) struct Sizes {
+pub(super) struct SizeEstimates {
     per_offset: usize,
     per_batch: usize,
 }
 
-impl Sizes {
+impl SizeEstimates {
     fn bytes_for(&self, offsets: &Range<Offset>) -> usize {
         if self.per_batch == 0 {
             return FIRST_READ_BYTES;
@@ -83,7 +83,7 @@ impl Sizes {
         count.saturating_mul(self.per_offset).saturating_add(self.per_batch).min(READ_BYTES_MAX)
     }
 
-    fn learn(&mut self, bytes: usize, batches: &[Batch]) {
+    fn update(&mut self, bytes: usize, batches: &[Batch]) {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let offsets = usize::try_from(last.offsets.end.since(first.offsets.start)).unwrap_or(1);
         self.per_offset = bytes.div_ceil(offsets.max(1));
@@ -97,16 +97,16 @@ fn unread(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
 }
 
 /// The offsets that `acquisition` should read now.
-fn wanted(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
-    inner.state.wanted(acquisition).filter(|offsets| offsets.start < inner.readable_end())
+fn next_read_range(inner: &Inner, acquisition: &Acquisition) -> Option<Range<Offset>> {
+    inner.state.next_read_range(acquisition).filter(|offsets| offsets.start < inner.readable_end())
 }
 
 impl Queue {
     /// The first offset that a fetch would read now, with the isolation and the readable end.
     pub(super) fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
-        let inner = self.current()?;
+        let inner = self.lock_refreshed()?;
         let any = Acquisition::probe();
-        let wanted = wanted(&inner, &any).or_else(|| unread(&inner, &any));
+        let wanted = next_read_range(&inner, &any).or_else(|| unread(&inner, &any));
         Ok(wanted.map(|offsets| (offsets.start, inner.isolation(), inner.readable_end())))
     }
 
@@ -162,40 +162,40 @@ impl Queue {
         isolation: Isolation,
         limit: Option<&Arc<BatchLimit>>,
     ) -> Result<Read, Error> {
-        let found = self.partition.reads().read(self.request(
+        let read_result = self.partition.reads().read(self.request(
             offset,
             bytes_max,
             at_least_one,
             isolation,
         ))?;
 
-        let records = limit.into_iter().fold(found.records, Records::within);
-        Ok(Read::new(self.partition.reads().load(records).await?, found.aborted))
+        let records = limit.into_iter().fold(read_result.records, Records::within);
+        Ok(Read::new(self.partition.reads().load(records).await?, read_result.aborted))
     }
 
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
-    pub(crate) async fn take(
+    pub(crate) async fn acquire_records(
         &self,
         owner: Owner,
         limits: Limits<'_>,
     ) -> Result<FetchedRecords, Error> {
-        let mut reader = self.turn.lock().await;
+        let mut reader = self.reader.lock().await;
         reader.ahead = ReadAhead::default();
         let mut acquisition =
             Acquisition::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         let read_times = {
-            let mut inner = self.current()?;
+            let mut inner = self.lock_refreshed()?;
             inner.state.begin(&mut acquisition);
             inner.reads_times()
         };
         let mut fetch = Fetch { acquisition, limits, reader: &mut reader, chunks: Vec::new() };
-        let mut has_more = self.gather(&mut fetch).await;
+        let mut has_more = self.acquire_one_turn(&mut fetch).await;
         if fetch.chunks.is_empty() && !read_times && self.lock().reads_times() {
-            // The first delayed job has turned up, and the records around it have to be scanned.
-            has_more = self.gather(&mut fetch).await;
+            // The first delayed job was found, and the records around it have to be scanned.
+            has_more = self.acquire_one_turn(&mut fetch).await;
         }
         if fetch.chunks.is_empty() {
-            self.downloads.notify_one();
+            self.downloads_wakeup.notify_one();
         }
         if fetch.chunks.is_empty()
             && has_more != Ok(true)
@@ -205,7 +205,7 @@ impl Queue {
             // Skip to the local jobs. Only the health report shows the bucket's error, since a
             // member that saw it would give up on the partition.
             self.lock().state.resume_fetch_at(&mut fetch.acquisition, local_start);
-            has_more = self.gather(&mut fetch).await;
+            has_more = self.acquire_one_turn(&mut fetch).await;
         }
         let Fetch { acquisition, mut chunks, .. } = fetch;
         let locks_stored = {
@@ -218,7 +218,7 @@ impl Queue {
                 || inner.state.needs_write()
                 || inner.state.due_at_ms().is_some_and(|at| at < soon_ms)
             {
-                self.work.notify_one();
+                self.store_wakeup.notify_one();
             }
             must_wait.then(|| inner.ticket())
         };
@@ -237,7 +237,7 @@ impl Queue {
 
     /// Runs one turn of scans and reads, and returns whether another may bring more records. It
     /// fails only if it has acquired none.
-    async fn gather(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
+    async fn acquire_one_turn(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { acquisition, limits, reader, .. } = fetch;
         // Records that are ready do not wait for later ones that cannot be read.
         let scanned = self
@@ -245,7 +245,7 @@ impl Queue {
             .await;
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
-            has_more = match self.take_more(fetch).await {
+            has_more = match self.read_and_acquire(fetch).await {
                 Ok(has_more) => has_more || fetch.acquisition.try_again(),
                 Err(error) if fetch.chunks.is_empty() => return Err(error),
                 // The records that are locked already must reach their owner.
@@ -266,7 +266,7 @@ impl Queue {
     async fn end_of_remote_jobs(&self, acquisition: &Acquisition) -> Option<Offset> {
         let (next, fresh) = {
             let inner = self.lock();
-            (wanted(&inner, acquisition)?.start, inner.state.first_unknown())
+            (next_read_range(&inner, acquisition)?.start, inner.state.first_unknown())
         };
         let spec = OffsetSpec::EarliestLocal;
         let isolation = Isolation::ReadUncommitted;
@@ -285,13 +285,13 @@ impl Queue {
     pub(crate) async fn wait_for_stored_locks(
         &self,
         owner: Owner,
-        taken: &mut FetchedRecords,
+        fetched: &mut FetchedRecords,
     ) -> Result<(), Error> {
-        let Some(ticket) = taken.locks_stored.take() else { return Ok(()) };
-        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(ticket)).await;
+        let Some(ticket) = fetched.locks_stored.take() else { return Ok(()) };
+        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.wait_for_store_call(ticket)).await;
         result.unwrap_or(Err(Error::Unavailable)).inspect_err(|_| {
-            self.lock().state.revoke(owner, &taken.acquired);
-            self.work.notify_one();
+            self.lock().state.revoke(owner, &fetched.acquired);
+            self.store_wakeup.notify_one();
         })
     }
 
@@ -303,7 +303,7 @@ impl Queue {
         acquisition: &Acquisition,
         unread: fn(&Inner, &Acquisition) -> Option<Range<Offset>>,
         limit: Option<&Arc<BatchLimit>>,
-        sizes: &mut Sizes,
+        sizes: &mut SizeEstimates,
         mut admit: impl FnMut(&mut Scan, usize) -> bool,
     ) -> Result<bool, Error> {
         for _ in 0..READS_PER_TURN_MAX {
@@ -317,22 +317,22 @@ impl Queue {
             if read.bytes.is_empty() {
                 return self.check_missing(offsets.start).map(|()| false);
             }
-            sizes.learn(read.bytes.len(), &read.parse()?.batches);
+            sizes.update(read.bytes.len(), &read.parse()?.batches);
             let bytes = read.bytes.len();
             let seed = with_keys.then_some(self.seed);
             let (mut scan, anomalies) =
                 self.unpack(read.is_compressed(), move || read.scan(offsets.start, seed)).await?;
-            let goes_on = admit(&mut scan, bytes);
+            let should_continue = admit(&mut scan, bytes);
             {
-                let mut inner = self.current()?;
+                let mut inner = self.lock_refreshed()?;
                 if inner.settings.key_order == with_keys {
-                    inner.state.learn(acquisition, &scan);
+                    inner.state.apply_scan(acquisition, &scan);
                 }
                 if inner.reads_times() {
-                    inner.hazards.note(&anomalies, self.clock.monotonic_ms());
+                    inner.risks.record_anomalies(&anomalies, self.clock.monotonic_ms());
                 }
             }
-            if !goes_on {
+            if !should_continue {
                 break;
             }
             if bytes > FIRST_READ_BYTES {
@@ -362,11 +362,11 @@ impl Queue {
     }
 
     /// Reads once and acquires records. Returns whether another read may bring more.
-    async fn take_more(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
+    async fn read_and_acquire(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { acquisition, limits, reader, chunks } = fetch;
         let (offsets, isolation) = {
             let inner = self.lock();
-            let Some(offsets) = wanted(&inner, acquisition) else { return Ok(false) };
+            let Some(offsets) = next_read_range(&inner, acquisition) else { return Ok(false) };
             (offsets, inner.isolation())
         };
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
@@ -392,14 +392,14 @@ impl Queue {
         if bytes.is_empty() || (bytes.len() > bytes_left && !may_exceed) {
             return Ok(false);
         }
-        let Parsed { batches, byte_ranges } = read.parse()?;
-        reader.sizes.learn(byte_ranges.last().map_or(0, |byte_range| byte_range.end), &batches);
+        let ParsedBatches { batches, byte_ranges } = read.parse()?;
+        reader.sizes.update(byte_ranges.last().map_or(0, |byte_range| byte_range.end), &batches);
 
-        if self.meets_delay(&read).await? {
+        if self.detect_first_delay(&read).await? {
             return Ok(false);
         }
         let (used, has_more) = {
-            let mut inner = self.current()?;
+            let mut inner = self.lock_refreshed()?;
             inner.oldest_downloaded_at_ms = None;
             let used = inner.state.acquire(
                 acquisition,
@@ -407,12 +407,12 @@ impl Queue {
                 &batches,
                 self.clock.monotonic_ms(),
             );
-            (used, wanted(&inner, acquisition).is_some())
+            (used, next_read_range(&inner, acquisition).is_some())
         };
         let part = |at: usize| {
             (
                 at,
-                unpacked::part_of(
+                unpacked::ranges_to_trim_to(
                     &batches[at].offsets,
                     byte_ranges[at].len(),
                     acquisition.acquired(),
@@ -438,7 +438,7 @@ impl Queue {
 
     /// Searches batches for the queue's first delayed job. Returns whether they have it; from then
     /// on, no record is delivered before its delivery time was read.
-    pub(super) async fn meets_delay(&self, read: &Read) -> Result<bool, Error> {
+    pub(super) async fn detect_first_delay(&self, read: &Read) -> Result<bool, Error> {
         let searched = {
             let inner = self.lock();
             inner.delay_watch.searched(&inner.settings)
@@ -451,12 +451,12 @@ impl Queue {
         let batches = read.clone();
         let search = move || Ok(batches.has_delay_header(&searched));
         if !self.unpack(read.is_compressed(), search).await? {
-            self.lock().delay_watch.note_plain(offsets);
+            self.lock().delay_watch.record_delay_free(offsets);
             return Ok(false);
         }
-        self.lock().delay_watch.note_delay();
+        self.lock().delay_watch.record_delay();
         // This applies the new policy.
-        drop(self.current()?);
+        drop(self.lock_refreshed()?);
         self.waiters.wake_one();
         Ok(true)
     }
@@ -465,7 +465,7 @@ impl Queue {
     /// them. librdkafka does not acknowledge a delivery without any record, so its key would stay
     /// locked.
     async fn drop_compacted(&self, read: &Read, from: Offset) -> Result<(), Error> {
-        if !self.lock().state.has_passed(from) || !read.has_holes() {
+        if !self.lock().state.is_below_tracked_end(from) || !read.has_holes() {
             return Ok(());
         }
         // Scan all of the first batch, since it may be cached for later fetches. Aborted records
@@ -473,7 +473,7 @@ impl Queue {
         let from = BatchHeader::parse(&read.bytes)?.base_offset;
         let read = Read::new(read.bytes.clone(), None);
         let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
-        self.current()?.state.drop_absent(&scan);
+        self.lock_refreshed()?.state.drop_absent(&scan);
         Ok(())
     }
 
@@ -482,7 +482,7 @@ impl Queue {
         &self,
         batch: &Bytes,
         part: &[Range<Offset>],
-        recent: &mut Recent,
+        recent: &mut UnpackedCache,
         isolation: Isolation,
     ) -> Result<Bytes, Error> {
         if let Some(known) = recent
@@ -493,7 +493,7 @@ impl Queue {
         }
         // A slice would keep the whole read in memory.
         let read = Read::new(Bytes::copy_from_slice(batch), None);
-        let unpacked = self.unpack(read.is_compressed(), || Unpacked::new(read.bytes)).await?;
+        let unpacked = self.unpack(read.is_compressed(), || UnpackedBatch::new(read.bytes)).await?;
         let trimmed = unpacked.trimmed(part)?;
         recent.keep(unpacked, isolation, self.clock.monotonic_ms());
         Ok(trimmed)

@@ -5,16 +5,14 @@ use super::state::Owner;
 use crate::limits::delivery::SESSION_PARTITIONS_MAX;
 use purlin_admin_api::receipts::{FetchMode, Holder};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionId;
 use purlin_base::types::hash::fnv1a;
-use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 /// The epochs that open and close a session.
 const OPEN: i32 = 0;
 const CLOSE: i32 = -1;
-
-pub(crate) type PartitionId = (TopicId, PartitionIndex);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionError {
@@ -60,7 +58,7 @@ impl Member {
             FetchMode::Watch => (Holder(0), false),
         };
         let mut partitions: Vec<_> = partitions.iter().map(|id| (*id, is_take)).collect();
-        // Holders are random, so each partition gets its turn.
+        // Holder ids are random, so each partition comes first equally often.
         let first = (holder.0 as usize).checked_rem(partitions.len()).unwrap_or(0);
         partitions.rotate_left(first);
         Self {
@@ -84,11 +82,12 @@ struct Session {
     fetches: usize,
 }
 
-type Name = (Arc<str>, Arc<str>);
+/// A group id and a member id.
+type SessionKey = (Arc<str>, Arc<str>);
 
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    by_name: BTreeMap<Name, Session>,
+    by_name: BTreeMap<SessionKey, Session>,
     last_id: u64,
 }
 
@@ -102,15 +101,15 @@ impl Connection {
     pub(crate) fn has_locks(&self) -> bool {
         let Some((delivery, id)) = self.0.get() else { return false };
         let sessions = delivery.sessions.lock();
-        let own = sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
+        let of_connection = sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
         let members =
-            Vec::from_iter(own.map(|((group, _), session)| (Arc::clone(group), session.owner)));
+            Vec::from_iter(of_connection.map(|((group, _), session)| (Arc::clone(group), session.owner)));
         drop(sessions);
         members.iter().any(|(group, owner)| {
-            let queues = delivery.of_group(group, usize::MAX);
+            let queues = delivery.queues_of_group(group, usize::MAX);
             queues
                 .iter()
-                .any(|queue| queue.current().is_ok_and(|current| current.state.has_lock_of(*owner)))
+                .any(|queue| queue.lock_refreshed().is_ok_and(|current| current.state.has_lock_of(*owner)))
         })
     }
 }
@@ -142,7 +141,7 @@ impl Sessions {
         self.last_id
     }
 
-    fn open(&mut self, name: &Name, connection: u64, limit: usize) -> Result<(), SessionError> {
+    fn open(&mut self, name: &SessionKey, connection: u64, limit: usize) -> Result<(), SessionError> {
         let id = self.next_id();
         let owner = match self.by_name.get(name) {
             Some(replaced) => replaced.owner,
@@ -182,13 +181,13 @@ impl Session {
 
 impl Delivery {
     /// Checks a request's epoch, and updates its session.
-    pub(crate) fn begin(
+    pub(crate) fn begin_request(
         self: &Arc<Self>,
         connection: &Connection,
         request: &SessionRequest<'_>,
     ) -> Result<Member, SessionError> {
-        let name: Name = (request.group.into(), request.member.into());
-        let limit = (request.epoch == OPEN).then(|| self.host.coordinators.shares().sessions_max());
+        let name: SessionKey = (request.group.into(), request.member.into());
+        let limit = (request.epoch == OPEN).then(|| self.handles.coordinators.shares().sessions_max());
         let mut sessions = self.sessions.lock();
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;
@@ -230,7 +229,7 @@ impl Delivery {
     }
 
     /// Ends a request. If that closes the session, releases the records that the member still has.
-    pub(crate) fn end(&self, member: &Member) {
+    pub(crate) fn end_request(&self, member: &Member) {
         if !member.is_closing {
             return;
         }

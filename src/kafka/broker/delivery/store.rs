@@ -12,11 +12,12 @@ use purlin_coordinator::share::Expired;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+/// What one write sends to the store.
 struct Changes {
     stored: Stored,
     expired: Expired,
     pages: Vec<Page>,
-    stamp: PageMetadata,
+    page_metadata: PageMetadata,
 }
 
 enum Step {
@@ -30,7 +31,7 @@ enum Step {
 
 impl Queue {
     /// Runs until the queue has to close, and returns why.
-    pub(super) async fn keep_stored(&self, delivery: &Delivery) -> Error {
+    pub(super) async fn run_store_writer(&self, delivery: &Delivery) -> Error {
         // Sequence number 1 is reserved for the write that the load may have made.
         let mut sequence = 1;
         let mut called_at = Instant::now();
@@ -39,7 +40,7 @@ impl Queue {
             let (changes, tickets) = match self.next_step(now - called_at) {
                 Ok(Step::Call { changes, tickets }) => (changes, tickets),
                 Ok(Step::Sleep(duration)) => {
-                    let _ = timeout(duration, self.work.notified()).await;
+                    let _ = timeout(duration, self.store_wakeup.notified()).await;
                     continue;
                 }
                 Err(error) => return error,
@@ -51,7 +52,7 @@ impl Queue {
                     sequence += 1;
                     let write = stored::to_write(&changes.stored, key, self.token, sequence);
                     let pages = Vec::from_iter(
-                        changes.pages.iter().map(|page| pages::encode(page, &changes.stamp)),
+                        changes.pages.iter().map(|page| pages::encode(page, &changes.page_metadata)),
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
                     if had_space == Ok(false) {
@@ -63,7 +64,7 @@ impl Queue {
                 None => self.shares.check(key, self.token).await,
             };
             let result = result.map_err(Error::from);
-            delivery.note(result.as_ref().err());
+            delivery.record_store_error(result.as_ref().err());
             self.end_call(changes.is_some(), &result, called_at);
             for ticket in tickets {
                 drop(ticket.send(result.clone()));
@@ -75,17 +76,17 @@ impl Queue {
     }
 
     fn next_step(&self, quiet_for: Duration) -> Result<Step, Error> {
-        let mut inner = self.current()?;
+        let mut inner = self.lock_refreshed()?;
         // Expired records are counted in the write that finishes them, and so exactly once.
         let expired = inner.state.totals().expired;
         let changes = inner.state.begin_write().map(|stored| {
             let leader_epoch = inner.offsets.leader_epoch;
-            let longest_delay = inner.hazards.longest_delay();
+            let longest_delay = inner.risks.longest_delay();
             Box::new(Changes {
                 stored,
-                expired: inner.hazards.note_expired(expired, self.clock.now()),
+                expired: inner.risks.record_expired(expired, self.clock.now()),
                 pages: inner.state.take_pages(),
-                stamp: PageMetadata { leader_epoch, seed: self.seed, longest_delay },
+                page_metadata: PageMetadata { leader_epoch, seed: self.seed, longest_delay },
             })
         });
         // An idle queue learns of a reset or a deletion from its checks.
@@ -116,7 +117,7 @@ impl Queue {
             inner.state.end_write(result.is_ok());
             self.waiters.wake_one();
             if inner.problem.is_some() || inner.state.dead_letters().next().is_some() {
-                self.letters.notify_one();
+                self.letters_wakeup.notify_one();
             }
         }
     }

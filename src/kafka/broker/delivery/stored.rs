@@ -5,7 +5,7 @@ use purlin_admin_api::receipts::Holder;
 use purlin_base::types::Offset;
 use purlin_coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
 
-pub(super) fn of_claim(
+pub(super) fn from_claim(
     claimed: &Claimed,
     start: Offset,
 ) -> Stored<impl Iterator<Item = StoredRange>> {

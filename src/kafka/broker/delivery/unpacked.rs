@@ -23,7 +23,7 @@ const UNPACKED_BATCHES_MAX: usize = 64;
 const UNPACKED_MS_MAX: i64 = 5_000;
 
 /// The acquired offsets of a batch, if they are few enough to send them alone.
-pub(super) fn part_of(
+pub(super) fn ranges_to_trim_to(
     batch: &Range<Offset>,
     bytes: usize,
     acquired: &[Acquired],
@@ -39,7 +39,7 @@ pub(super) fn part_of(
 
 /// A batch with an index of its records.
 #[derive(Debug)]
-pub(super) struct Unpacked {
+pub(super) struct UnpackedBatch {
     stored: Bytes,
     header: BatchHeader,
     records: Bytes,
@@ -49,7 +49,7 @@ pub(super) struct Unpacked {
     bytes: usize,
 }
 
-impl Unpacked {
+impl UnpackedBatch {
     pub(super) fn new(stored: Bytes) -> Result<Self, BatchError> {
         // A part gets a new checksum, which must not hide corruption from the client.
         let header = BatchHeader::parse_checked(&stored)?;
@@ -104,8 +104,8 @@ impl Unpacked {
 }
 
 #[derive(Debug)]
-struct Kept {
-    batch: Unpacked,
+struct CachedBatch {
+    batch: UnpackedBatch,
     /// The isolation level under which the batch is deliverable.
     isolation: Isolation,
     since_ms: i64,
@@ -114,39 +114,39 @@ struct Kept {
 
 /// The batches that a share-partition last delivered a part of, oldest first.
 #[derive(Debug)]
-pub(super) struct Recent {
-    kept: VecDeque<Kept>,
+pub(super) struct UnpackedCache {
+    cached: VecDeque<CachedBatch>,
     /// The node's memory budget for unpacked batches, in bytes.
     memory: Arc<Semaphore>,
 }
 
-impl Recent {
+impl UnpackedCache {
     pub(super) fn new(memory: Arc<Semaphore>) -> Self {
-        Self { kept: VecDeque::new(), memory }
+        Self { cached: VecDeque::new(), memory }
     }
 
-    pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<&Unpacked> {
-        let has = |kept: &&Kept| {
-            kept.isolation == isolation
-                && (kept.batch.header.base_offset..kept.batch.header.next_offset())
+    pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<&UnpackedBatch> {
+        let has = |cached: &&CachedBatch| {
+            cached.isolation == isolation
+                && (cached.batch.header.base_offset..cached.batch.header.next_offset())
                     .contains(&offset)
         };
-        self.kept.iter().find(has).map(|kept| &kept.batch)
+        self.cached.iter().find(has).map(|cached| &cached.batch)
     }
 
     /// Keeps a batch if there is memory for it.
-    pub(super) fn keep(&mut self, batch: Unpacked, isolation: Isolation, since_ms: i64) {
+    pub(super) fn keep(&mut self, batch: UnpackedBatch, isolation: Isolation, since_ms: i64) {
         let bytes = u32::try_from(batch.bytes + batch.stored.len()).unwrap_or(u32::MAX);
-        while (self.kept.len() >= UNPACKED_BATCHES_MAX
+        while (self.cached.len() >= UNPACKED_BATCHES_MAX
             || self.memory.available_permits() < bytes as usize)
-            && self.kept.pop_front().is_some()
+            && self.cached.pop_front().is_some()
         {}
         if let Ok(_memory) = Arc::clone(&self.memory).try_acquire_many_owned(bytes) {
-            self.kept.push_back(Kept { batch, isolation, since_ms, _memory });
+            self.cached.push_back(CachedBatch { batch, isolation, since_ms, _memory });
         }
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {
-        self.kept.retain(|kept| now_ms - kept.since_ms < UNPACKED_MS_MAX);
+        self.cached.retain(|cached| now_ms - cached.since_ms < UNPACKED_MS_MAX);
     }
 }

@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
-/// The line of waiting fetches. It has at most one entry per client connection.
+/// The queue of waiting fetches. It has at most one entry per client connection.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    line: Mutex<VecDeque<Arc<Notify>>>,
+    fetches: Mutex<VecDeque<Arc<Notify>>>,
     watch: Mutex<Option<ChangeGuard>>,
 }
 
@@ -30,14 +30,14 @@ impl Watcher for WakeOne {
 
 impl Waiters {
     pub(super) fn wake_one(&self) {
-        let first = self.line.lock().pop_front();
+        let first = self.fetches.lock().pop_front();
         if let Some(first) = first {
             first.notify_one();
         }
     }
 
     pub(super) fn wake_all(&self) {
-        std::mem::take(&mut *self.line.lock()).iter().for_each(|wake| wake.notify_one());
+        std::mem::take(&mut *self.fetches.lock()).iter().for_each(|wake| wake.notify_one());
     }
 }
 
@@ -47,24 +47,25 @@ pub(crate) struct Waiting {
     waiters: Arc<Waiters>,
     partition: Arc<Partition>,
     wake: Arc<Notify>,
-    seen: ChangeCount,
+    seen_changes: ChangeCount,
     wakes_next: bool,
 }
 
 impl Waiting {
-    /// Joins the line. The caller must look for records only afterwards, or it could miss a
-    /// wake-up.
+    /// Joins the waiting fetches. The caller must look for records only afterwards, or it could
+    /// miss a wake-up.
     pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
-        waiters.line.lock().push_back(Arc::clone(&wake));
-        Self { seen: partition.changes.count(), waiters, partition, wake, wakes_next: false }
+        waiters.fetches.lock().push_back(Arc::clone(&wake));
+        Self { seen_changes: partition.changes.count(), waiters, partition, wake, wakes_next: false }
     }
 
-    /// Rejoins the line if the fetch was woken. Call this before each further look for records.
+    /// Rejoins the waiting fetches if the fetch was woken. Call this before each further look for
+    /// records.
     pub(crate) fn renew(&mut self) {
-        self.seen = self.partition.changes.count();
-        let mut line = self.waiters.line.lock();
-        if !line.iter().any(|wake| Arc::ptr_eq(wake, &self.wake)) {
-            line.push_back(Arc::clone(&self.wake));
+        self.seen_changes = self.partition.changes.count();
+        let mut fetches = self.waiters.fetches.lock();
+        if !fetches.iter().any(|wake| Arc::ptr_eq(wake, &self.wake)) {
+            fetches.push_back(Arc::clone(&self.wake));
             self.wakes_next = true;
         }
     }
@@ -76,7 +77,7 @@ impl Waiting {
         let guard = self
             .partition
             .changes
-            .watch_once(self.seen, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
+            .watch_once(self.seen_changes, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
         guard.map(|guard| *watch = Some(guard)).is_some()
     }
 
@@ -88,12 +89,12 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let was_in_line = {
-            let mut line = self.waiters.line.lock();
-            let index = line.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
-            index.and_then(|index| line.remove(index)).is_some()
+        let was_queued = {
+            let mut fetches = self.waiters.fetches.lock();
+            let index = fetches.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
+            index.and_then(|index| fetches.remove(index)).is_some()
         };
-        if self.wakes_next || !was_in_line {
+        if self.wakes_next || !was_queued {
             self.waiters.wake_one();
         }
     }

@@ -12,7 +12,7 @@ struct Claim {
     /// Its acknowledgement has no response yet.
     is_pending: bool,
     /// Its member has tried to end it, or is gone, so it binds no other leader.
-    is_over: bool,
+    has_ended: bool,
 }
 
 /// The latest receipt of a record, which binds every leader.
@@ -96,7 +96,7 @@ impl DeliveryChecker {
             let mut held = self
                 .claims
                 .iter()
-                .filter(|(_, claim)| !claim.is_over && claim.until_ms > delivery.now_ms);
+                .filter(|(_, claim)| !claim.has_ended && claim.until_ms > delivery.now_ms);
             if let Some(((_, other), _)) = held.find(|((_, at), _)| self.records[at] == key) {
                 return Err(format!("{offset} was delivered during a lock on {other} of its key"));
             }
@@ -119,7 +119,7 @@ impl DeliveryChecker {
         self.delivered.entry(offset).or_insert(delivery.step);
         self.claims.insert(
             (leader, offset),
-            Claim { member, until_ms, is_pending: false, is_over: false },
+            Claim { member, until_ms, is_pending: false, has_ended: false },
         );
         Ok(())
     }
@@ -198,7 +198,7 @@ impl DeliveryChecker {
             .iter_mut()
             .filter(|((_, offset), claim)| (claim.member, *offset) == (at.1, at.2));
         for (_, claim) in own {
-            claim.is_over = true;
+            claim.has_ended = true;
             self.accepted.extend(is_accept.then_some(at.2));
         }
     }

@@ -15,7 +15,7 @@ use crate::delivery::state::{KeyHash, Scan, ScannedRecord};
 use bytes::Bytes;
 use purlin_admin_api::receipts::Holder;
 use purlin_base::env::rng::Seeded;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_coordinator::group::{Topic, Topics};
 use purlin_coordinator::share::pure::{self, Operation, Outcome, Store};
 use purlin_coordinator::share::{Expired, Key, StateError, Token};
@@ -341,7 +341,7 @@ impl World {
         self.epoch += i32::from(self.random.chance(80));
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
         let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
-        let Stored { start, ranges, mark } = stored::of_claim(&claimed, claimed.start.unwrap());
+        let Stored { start, ranges, mark } = stored::from_claim(&claimed, claimed.start.unwrap());
         let forgets_locks = self.omitted == Some(Safeguard::StoredLocks);
         let ranges = ranges.map(move |range| match range.state {
             StoredState::Acquired { .. } if forgets_locks => {
@@ -531,12 +531,12 @@ impl World {
         while let Some(scan) =
             self.leader(id).state.unread(&acquisition).and_then(|unread| self.scan(unread.start))
         {
-            self.leader(id).state.learn(&acquisition, &scan);
+            self.leader(id).state.apply_scan(&acquisition, &scan);
         }
         if self.leader(id).state.is_full(end) {
             self.reach("too many records wait");
         }
-        while let Some(wanted) = self.leader(id).state.wanted(&acquisition) {
+        while let Some(wanted) = self.leader(id).state.next_read_range(&acquisition) {
             if wanted.start.0 < self.log_start {
                 return Err(format!("a read at {} is below the log start", wanted.start));
             }
@@ -731,7 +731,7 @@ impl World {
             4..6 => {
                 let end = self.dead_log(topic).letters.len();
                 let Ok(Outcome::Holds(holds)) = self.apply(Operation::Holds) else { panic!() };
-                let mark = holds.get(&(topic, PartitionIndex(0)));
+                let mark = holds.get(&PartitionId::new(topic, PartitionIndex(0)));
                 let mark = mark.filter(|_| self.omitted != Some(Safeguard::Hold));
                 self.dead_log(topic).settled = mark.map_or(end, |at| end.min(at.0 as usize));
                 if self.dead_log(topic).settled < end {

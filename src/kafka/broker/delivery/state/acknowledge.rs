@@ -17,7 +17,7 @@ pub(crate) enum AckKind {
     Renew,
 }
 
-/// Offsets, and what their owner says about them.
+/// A range of offsets, and the acknowledgement type that their owner sent.
 pub(crate) type Ack = (Range<Offset>, AckKind);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -66,9 +66,9 @@ impl SharePartition {
                     return;
                 }
                 AckKind::Gap | AckKind::Accept => State::Finished,
-                AckKind::Reject => policy.given_up(Cause::Rejected),
+                AckKind::Reject => policy.state_after_giving_up(Cause::Rejected),
                 AckKind::Release => {
-                    policy.released(run.deliveries, policy.retry_at_ms(run.deliveries, now_ms))
+                    policy.state_after_release(run.deliveries, policy.retry_at_ms(run.deliveries, now_ms))
                 }
             };
             run.change(state);
@@ -106,7 +106,7 @@ impl SharePartition {
             }
             next = run.offsets.end;
         }
-        let foreign = if is_gap { self.waiting.offsets(offsets.start).next() } else { Some(next) };
-        foreign.filter(|at| *at < offsets.end).map_or(Ok(()), |at| Err(AckError::NotAcquired(at)))
+        let first_not_owned = if is_gap { self.waiting.offsets(offsets.start).next() } else { Some(next) };
+        first_not_owned.filter(|at| *at < offsets.end).map_or(Ok(()), |at| Err(AckError::NotAcquired(at)))
     }
 }

@@ -1,10 +1,11 @@
-//! Which records a fetch gets.
+//! Decides which records a fetch gets.
 //!
-//! The queue asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
-//! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
+//! The queue asks what to read ([`SharePartition::next_read_range`]), reads without the state's
+//! lock, and offers the batches ([`SharePartition::acquire`]), which decides again from the current
+//! state.
 
 use super::runs::{Durability, Lock, Owner, Readiness, Run, Runs, State};
-use super::waiting::Class;
+use super::waiting::WaitClass;
 use super::{Policy, SharePartition, len};
 use crate::limits::delivery::{ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX};
 use purlin_base::types::Offset;
@@ -71,7 +72,7 @@ impl Acquisition {
         }
     }
 
-    /// A `Acquisition` that only checks whether there are records, and acquires none.
+    /// An `Acquisition` that only checks whether there are records, and acquires none.
     pub(crate) fn probe() -> Self {
         Self::new(Owner { member: 0, session: 0 }, 1, false, true)
     }
@@ -82,7 +83,7 @@ impl Acquisition {
     }
 
     pub(crate) fn records(&self) -> i64 {
-        self.acquired.iter().map(|one| len(&one.offsets)).sum()
+        self.acquired.iter().map(|range| len(&range.offsets)).sum()
     }
 
     /// Whether the response must have no other record, so that no other's failure counts against
@@ -94,11 +95,11 @@ impl Acquisition {
     /// Restarts the fetch if it got nothing because it skipped repeats. Returns whether it
     /// restarted.
     pub(crate) fn try_again(&mut self) -> bool {
-        let goes_back = self.skips_repeats && self.acquired.is_empty();
-        if goes_back {
+        let should_restart = self.skips_repeats && self.acquired.is_empty();
+        if should_restart {
             (self.skips_repeats, self.cursor) = (false, self.readable_from);
         }
-        goes_back
+        should_restart
     }
 
     /// Chooses the records of one batch.
@@ -143,9 +144,9 @@ impl Acquisition {
             if is_last && !self.is_first {
                 return false;
             }
-            let before =
-                if run.delivered_among == 0 { run.len() } else { run.delivered_among.into() };
-            let allowed = if is_last { 1 } else { (before / 2).max(1) };
+            let previous_size =
+                if run.last_delivery_size == 0 { run.len() } else { run.last_delivery_size.into() };
+            let allowed = if is_last { 1 } else { (previous_size / 2).max(1) };
             self.records_left = self.records_left.min(allowed);
             (self.suspect, self.is_last_attempt) = (suspect, is_last);
         }
@@ -178,14 +179,14 @@ impl Capacity {
     /// Starts to track as much of a batch as the limits allow.
     fn track(&mut self, runs: &mut Runs, acquisition: &Acquisition, batch: &Batch) {
         let end = runs.end();
-        let unseen = batch.offsets.end.since(runs.end());
-        if unseen > 0 && self.window > 0 {
+        let untracked = batch.offsets.end.since(runs.end());
+        if untracked > 0 && self.window > 0 {
             let allowed = if acquisition.is_exact {
                 self.window.min(acquisition.records_left)
             } else {
                 self.window_max
             };
-            let added = unseen.min(allowed);
+            let added = untracked.min(allowed);
             runs.extend_to(end.plus(added));
             self.window -= added;
             self.window_max -= added;
@@ -195,8 +196,8 @@ impl Capacity {
 
 const END: Offset = Offset(i64::MAX);
 
-fn ready_classes(skips_repeats: bool) -> &'static [Class] {
-    if skips_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
+fn ready_classes(skips_repeats: bool) -> &'static [WaitClass] {
+    if skips_repeats { &[WaitClass::Fetch] } else { &[WaitClass::Fetch, WaitClass::Repeat] }
 }
 
 impl SharePartition {
@@ -207,14 +208,14 @@ impl SharePartition {
         if acquisition.skips_repeats {
             self.repeat_fetches = 0;
         }
-        self.wake_for(acquisition);
+        self.activate_for(acquisition);
     }
 
     /// Lets a fetch that has no records yet continue from `offset`. The ready records below it stay
     /// ready, and still block later records of their keys.
     pub(crate) fn resume_fetch_at(&mut self, acquisition: &mut Acquisition, offset: Offset) {
         (acquisition.readable_from, acquisition.cursor) = (offset, offset);
-        self.wake_for(acquisition);
+        self.activate_for(acquisition);
     }
 
     /// Ends a fetch. Returns whether its response must wait for the next write.
@@ -231,7 +232,7 @@ impl SharePartition {
         runs.any(|run| run.stores_lock() && run.durability != Durability::Stored)
     }
 
-    /// Takes back records that were not sent. That uses up no delivery.
+    /// Unlocks records that were not sent, without counting a delivery attempt.
     pub(crate) fn revoke(&mut self, owner: Owner, acquired: &[Acquired]) {
         let ranges: Vec<_> = acquired
             .iter()
@@ -244,25 +245,25 @@ impl SharePartition {
         });
     }
 
-    pub(super) fn wake_for(&mut self, acquisition: &Acquisition) {
+    pub(super) fn activate_for(&mut self, acquisition: &Acquisition) {
         let count = acquisition.records_left.min(self.policy.locks_max);
-        self.wake(acquisition.readable_from, count, false);
+        self.activate(acquisition.readable_from, count, false);
         if acquisition.skips_repeats {
-            self.wake(acquisition.readable_from, count, true);
+            self.activate(acquisition.readable_from, count, true);
         }
     }
 
     /// Activates waiting records that are ready, if no active record is. Returns whether it did.
-    pub(super) fn wake_if_idle(&mut self) -> bool {
+    pub(super) fn activate_if_idle(&mut self) -> bool {
         let is_idle =
             self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(Run::is_ready);
         if is_idle {
-            self.wake(Offset::ZERO, 0, false);
+            self.activate(Offset::ZERO, 0, false);
         }
         is_idle
     }
 
-    fn wake(&mut self, from: Offset, count: i64, skips_repeats: bool) {
+    fn activate(&mut self, from: Offset, count: i64, skips_repeats: bool) {
         let classes = ready_classes(skips_repeats);
         if self.waiting.total(classes) > 0 {
             let ready = self.runs.ready_records(from, skips_repeats);
@@ -315,21 +316,21 @@ impl SharePartition {
     }
 
     /// The offsets to read next for `acquisition`. They may lie beyond the end of the log.
-    pub(crate) fn wanted(&self, acquisition: &Acquisition) -> Option<Range<Offset>> {
+    pub(crate) fn next_read_range(&self, acquisition: &Acquisition) -> Option<Range<Offset>> {
         let capacity = self.capacity(acquisition);
         let mut left = acquisition.records_left.min(capacity.locks);
         if left <= 0 {
             return None;
         }
-        let unseen = self.runs.end();
+        let untracked = self.runs.end();
         let count = left.min(capacity.window);
-        let unseen =
-            (count > 0 && acquisition.cursor <= unseen).then(|| unseen..unseen.plus(count));
+        let untracked =
+            (count > 0 && acquisition.cursor <= untracked).then(|| untracked..untracked.plus(count));
         let from = acquisition.cursor.max(self.log_start);
         let ready =
             self.runs.ready(from..END, acquisition.skips_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
-        for offsets in ready.chain(unseen) {
+        for offsets in ready.chain(untracked) {
             let is_far =
                 |span: &Range<Offset>| offsets.start.since(span.end) > READ_GAP_RECORDS_MAX;
             if left <= 0 || span.as_ref().is_some_and(is_far) {
@@ -401,7 +402,7 @@ impl SharePartition {
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
                 run.readiness = if is_gap {
-                    self.policy.absent(run.readiness, run.deliveries)
+                    self.policy.readiness_if_absent(run.readiness, run.deliveries)
                 } else {
                     Readiness::Gone
                 };
@@ -413,7 +414,7 @@ impl SharePartition {
     fn lock(&mut self, acquisition: &Acquisition, picks: &[(Range<Offset>, ())], now_ms: i64) {
         let lock =
             Lock { owner: acquisition.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
-        let among = u16::try_from(acquisition.records()).unwrap_or(u16::MAX);
+        let delivery_size = u16::try_from(acquisition.records()).unwrap_or(u16::MAX);
         let totals = &mut self.totals;
         self.runs.update(picks, |run, ()| {
             if run.deliveries > 0 {
@@ -424,7 +425,7 @@ impl SharePartition {
                 run.durability = Durability::Unwritten;
             }
             run.deliveries = run.deliveries.saturating_add(1);
-            run.delivered_among = among;
+            run.last_delivery_size = delivery_size;
         });
         self.compact_runs();
     }

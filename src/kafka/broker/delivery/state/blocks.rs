@@ -113,22 +113,22 @@ impl<T: Entry> Blocks<T> {
         Some(entry)
     }
 
-    /// Lets `revise` change and remove entries in the blocks from `key` on whose summary is wanted,
-    /// until it returns false.
-    pub(super) fn revise(
+    /// Lets `modify_blocks` change and remove entries in the blocks from `key` on whose summary is
+    /// wanted, until it returns false.
+    pub(super) fn modify_blocks(
         &mut self,
         key: T::Key,
         is_wanted: impl Fn(&T::Summary) -> bool,
-        mut revise: impl FnMut(&mut Vec<T>) -> bool,
+        mut modify_blocks: impl FnMut(&mut Vec<T>) -> bool,
     ) {
         let mut block_index = self.block_index(key);
-        let mut goes_on = true;
-        while goes_on
+        let mut should_continue = true;
+        while should_continue
             && let Some(skipped) =
                 self.0[block_index..].iter().position(|block| is_wanted(&block.summary))
         {
             block_index += skipped;
-            goes_on = revise(&mut self.0[block_index].entries);
+            should_continue = modify_blocks(&mut self.0[block_index].entries);
             self.0[block_index].summarize();
             block_index += usize::from(self.compact(block_index));
         }
@@ -137,9 +137,9 @@ impl<T: Entry> Blocks<T> {
     /// Frees the memory of a block that has shrunk. Returns whether the block is still there.
     fn compact(&mut self, block_index: usize) -> bool {
         let len = self.0[block_index].entries.len();
-        let joins =
+        let should_merge =
             block_index > 0 && self.0[block_index - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
-        if len > 0 && !joins {
+        if len > 0 && !should_merge {
             if self.0[block_index].entries.capacity() > len + 2 * GROWTH
                 && block_index + 1 < self.0.len()
             {
@@ -188,7 +188,7 @@ mod tests {
             }
             if step % 10_000 == 0 {
                 model.retain(|key| key % 2 == 0);
-                blocks.revise(
+                blocks.modify_blocks(
                     0,
                     |has_odd| *has_odd,
                     |keys| {

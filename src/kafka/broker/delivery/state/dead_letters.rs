@@ -4,7 +4,7 @@
 
 use super::SharePartition;
 use super::runs::{Cause, State};
-use super::waiting::{Class, Wait};
+use super::waiting::{WaitClass, Wait};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
@@ -18,14 +18,14 @@ pub(crate) struct DeadLetter {
 }
 
 /// Whether the letter for `offset` is appended, given those that the search has found.
-pub(crate) fn is_missing(found: &BTreeSet<Offset>, offset: Offset) -> bool {
-    !found.contains(&offset) || Mutant::DeadLetterRepeated.is_active()
+pub(crate) fn is_missing(existing: &BTreeSet<Offset>, offset: Offset) -> bool {
+    !existing.contains(&offset) || Mutant::DeadLetterRepeated.is_active()
 }
 
 impl SharePartition {
     /// The records that are stored as Archiving, in ascending order.
     pub(crate) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        self.waiting.of_class(Class::Letter).filter_map(|job| match job.wait {
+        self.waiting.of_class(WaitClass::Letter).filter_map(|job| match job.wait {
             Wait::Letter(cause) => {
                 Some(DeadLetter { offset: job.offset, deliveries: job.deliveries, cause })
             }
@@ -38,7 +38,7 @@ impl SharePartition {
     pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
         let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
         let due = offsets.iter().filter_map(|offset| {
-            self.waiting.get(*offset).filter(|job| job.class() == Class::Letter)?;
+            self.waiting.get(*offset).filter(|job| job.class() == WaitClass::Letter)?;
             self.waiting.remove(*offset)
         });
         self.runs.insert(due.collect());
@@ -61,7 +61,7 @@ impl SharePartition {
         // A successor can write the letter of a record whose write is still unanswered here. The
         // next search must find that letter again.
         let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
-        if archiving().next().is_none() && self.waiting.count(Class::Letter) == 0 {
+        if archiving().next().is_none() && self.waiting.count(WaitClass::Letter) == 0 {
             self.mark.set(None);
         } else if !is_needed {
             self.mark.advance_to(searched_to);

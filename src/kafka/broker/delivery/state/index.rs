@@ -1,4 +1,4 @@
-//! The stored keys and due times of unfinished jobs, which spare a new leader the scan.
+//! The stored keys and due times of unfinished jobs, so that a new leader need not scan the log.
 //!
 //! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are
 //! finished.
@@ -10,7 +10,7 @@
 
 use super::runs::{Cause, Readiness, Run, State};
 use super::scan::ScannedRecord;
-use super::waiting::Class;
+use super::waiting::WaitClass;
 use super::{Policy, SharePartition, overlap};
 use purlin_base::types::Offset;
 use std::cmp::Ordering;
@@ -22,7 +22,8 @@ pub(crate) const PAGE_JOBS_MAX: usize = 4_096;
 /// A last page with fewer jobs is rewritten with the next jobs, so that a slow queue has few pages.
 const PAGE_JOBS_MIN: usize = 128;
 
-/// Jobs, and deletions of pages, in one write. Acknowledgements wait for the same write.
+/// The most jobs, and the most page deletions, in one write. Acknowledgements wait for the same
+/// write.
 const WRITE_JOBS_MAX: usize = 4 * PAGE_JOBS_MAX;
 const WRITE_DELETIONS_MAX: usize = 256;
 
@@ -32,9 +33,9 @@ const PREFETCH_JOBS: usize = 128;
 /// Refreshes to skip after the store had no space for a page.
 const REFUSAL_REFRESHES: u8 = 30;
 
-/// The facts that the group's settings made a leader collect.
+/// Which fields a page's jobs have. That depends on the group's settings when it was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct PageContents {
     pub(crate) has_keys: bool,
     pub(crate) has_times: bool,
 }
@@ -42,7 +43,7 @@ pub(crate) struct Contents {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Page {
     pub(crate) first: Offset,
-    pub(crate) contents: Contents,
+    pub(crate) contents: PageContents,
     /// The jobs in ascending order of offset, from `first` on.
     pub(crate) jobs: Vec<ScannedRecord>,
 }
@@ -50,7 +51,7 @@ pub(crate) struct Page {
 impl Page {
     /// A page that is to be deleted.
     pub(crate) fn empty(first: Offset) -> Self {
-        Self { first, contents: Contents::default(), jobs: Vec::new() }
+        Self { first, contents: PageContents::default(), jobs: Vec::new() }
     }
 
     pub(crate) fn end(&self) -> Offset {
@@ -58,8 +59,9 @@ impl Page {
     }
 }
 
+/// The end offset and the job count of a stored page.
 #[derive(Debug)]
-struct Extent {
+struct PageExtent {
     end: Offset,
     jobs: usize,
 }
@@ -67,7 +69,7 @@ struct Extent {
 /// The pages that the store has, or will have after the write in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    pages: BTreeMap<Offset, Extent>,
+    pages: BTreeMap<Offset, PageExtent>,
     /// The pages to delete.
     obsolete: BTreeSet<Offset>,
     /// The offset below which all unfinished jobs are listed. With `None`, listing starts at the
@@ -75,7 +77,7 @@ pub(crate) struct Index {
     end: Option<Offset>,
     is_due: bool,
     /// Refreshes that are still to be skipped.
-    pause: u8,
+    refreshes_to_skip: u8,
     /// For the write in flight, the offset from which it lists jobs, and the pages that it deletes.
     writing: Option<(Offset, Vec<Offset>)>,
 }
@@ -91,11 +93,11 @@ impl Index {
 
     fn add(&mut self, page: &Page) {
         self.obsolete.remove(&page.first);
-        self.pages.insert(page.first, Extent { end: page.end(), jobs: page.jobs.len() });
+        self.pages.insert(page.first, PageExtent { end: page.end(), jobs: page.jobs.len() });
     }
 
     /// Makes the pages obsolete that end above `from`, and at or below `to`.
-    fn retire(&mut self, from: Offset, to: Offset) {
+    fn mark_obsolete(&mut self, from: Offset, to: Offset) {
         self.pages.retain(|first, extent| {
             let stays = extent.end <= from || to < extent.end;
             self.obsolete.extend((!stays).then_some(*first));
@@ -105,12 +107,12 @@ impl Index {
 
     /// Gives up the pages that have a job at or above `offset`.
     pub(super) fn forget_from(&mut self, offset: Offset) {
-        self.retire(offset, Offset(i64::MAX));
+        self.mark_obsolete(offset, Offset(i64::MAX));
         self.end = self.pages.values().map(|extent| extent.end).max();
     }
 
     /// The offset from which the next write lists jobs.
-    fn resumes_at(&self) -> Offset {
+    fn next_write_offset(&self) -> Offset {
         let small = self.pages.last_key_value().filter(|(_, last)| last.jobs < PAGE_JOBS_MIN);
         small.map_or(self.end(), |(first, _)| self.end().min(*first))
     }
@@ -118,7 +120,7 @@ impl Index {
     /// Notes that the store had no space for the pages of the write in flight.
     pub(crate) fn postpone(&mut self) {
         self.end_write(false);
-        (self.is_due, self.pause) = (false, REFUSAL_REFRESHES);
+        (self.is_due, self.refreshes_to_skip) = (false, REFUSAL_REFRESHES);
     }
 
     pub(super) fn end_write(&mut self, is_stored: bool) {
@@ -133,7 +135,7 @@ impl Index {
 /// Looks up a new leader's unfinished offsets in the stored pages. Both ascend.
 pub(super) struct IndexLookup<P> {
     pages: P,
-    contents: Contents,
+    contents: PageContents,
     log_end: Offset,
     /// The rest of the current page. `None` after a miss, since keys must be learnt in log order.
     jobs: Option<std::vec::IntoIter<ScannedRecord>>,
@@ -141,7 +143,7 @@ pub(super) struct IndexLookup<P> {
 }
 
 impl<P: Iterator<Item = Page>> IndexLookup<P> {
-    pub(super) fn new(pages: P, contents: Contents, log_end: Offset) -> Self {
+    pub(super) fn new(pages: P, contents: PageContents, log_end: Offset) -> Self {
         Self {
             pages,
             contents,
@@ -197,8 +199,8 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
 }
 
 impl Policy {
-    pub(super) fn contents(&self) -> Contents {
-        Contents { has_keys: self.is_ordered, has_times: self.has_delays }
+    pub(super) fn contents(&self) -> PageContents {
+        PageContents { has_keys: self.is_ordered, has_times: self.has_delays }
     }
 
     /// The most keys that a load can learn from so many pages.
@@ -226,8 +228,8 @@ impl SharePartition {
     /// arrive and finish between two calls are never written.
     pub(crate) fn refresh_index(&mut self) {
         let index = &mut self.index;
-        index.pause = index.pause.saturating_sub(1);
-        if index.pause > 0 || index.is_due || index.writing.is_some() {
+        index.refreshes_to_skip = index.refreshes_to_skip.saturating_sub(1);
+        if index.refreshes_to_skip > 0 || index.is_due || index.writing.is_some() {
             return;
         }
         let unfinished = self.waiting.len() + self.runs.iter().map(Run::len).sum::<i64>();
@@ -239,7 +241,7 @@ impl SharePartition {
         let mut unlisted = self.waiting.within(index.end()..self.scanned);
         index.is_due = is_stale
             || !index.obsolete.is_empty()
-            || unlisted.any(|job| !matches!(job.class(), Class::Fetch | Class::Repeat));
+            || unlisted.any(|job| !matches!(job.class(), WaitClass::Fetch | WaitClass::Repeat));
     }
 
     /// The pages for the write that has just begun, deletions first.
@@ -247,7 +249,7 @@ impl SharePartition {
         if !take(&mut self.index.is_due) {
             return Vec::new();
         }
-        let from = self.index.resumes_at();
+        let from = self.index.next_write_offset();
         let contents = self.policy.contents();
         let jobs = self.jobs_to_list(from);
         let page =
@@ -256,7 +258,7 @@ impl SharePartition {
         let rest = pages.last().filter(|_| jobs.len() == WRITE_JOBS_MAX).map(Page::end);
         let index = &mut self.index;
         let end = rest.unwrap_or(self.scanned);
-        index.retire(from, end);
+        index.mark_obsolete(from, end);
         pages.iter().for_each(|page| index.add(page));
         let obsolete = std::iter::from_fn(|| index.obsolete.pop_first());
         let deleted = Vec::from_iter(obsolete.take(WRITE_DELETIONS_MAX));

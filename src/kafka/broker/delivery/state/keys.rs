@@ -56,9 +56,9 @@ impl Keys {
     /// Reads the slots of keys that are about to be added, so that their cache misses overlap.
     pub(super) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let slots = keys.map(|key| self.present.first_slot(key));
-        let found =
+        let loaded_slots =
             slots.filter_map(|at| self.present.pages.get(at / PAGE_SLOTS)?.get(at % PAGE_SLOTS));
-        std::hint::black_box(found.fold(0, |all, slot| all ^ slot.map_or(0, KeyHash::get)));
+        std::hint::black_box(loaded_slots.fold(0, |all, slot| all ^ slot.map_or(0, KeyHash::get)));
     }
 
     /// Adds the next record of the log.
@@ -182,8 +182,8 @@ impl KeySet {
 
     /// The slot at which a search for the key begins.
     fn first_slot(&self, key: KeyHash) -> usize {
-        let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        ((u128::from(spread) * self.slots as u128) >> 64) as usize
+        let mixed_hash = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((u128::from(mixed_hash) * self.slots as u128) >> 64) as usize
     }
 
     /// The slot that has the key, or else the free one for it.

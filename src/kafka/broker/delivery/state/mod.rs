@@ -38,7 +38,7 @@ mod waiting;
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Acquisition, Batch};
 pub(crate) use dead_letters::{DeadLetter, is_missing};
-pub(crate) use index::{Contents, PAGE_JOBS_MAX, Page};
+pub(crate) use index::{PageContents, PAGE_JOBS_MAX, Page};
 pub(crate) use keys::KeyHash;
 pub(crate) use mark::{Mark, Route};
 pub(crate) use persist::{Stored, StoredRange, StoredState};
@@ -53,7 +53,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use runs::{Readiness, Run, Runs, State};
 use std::ops::Range;
-use waiting::{Class, Time, Waiting};
+use waiting::{WaitClass, Time, Waiting};
 
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub(crate) struct Policy {
     pub(crate) is_ordered: bool,
     pub(crate) has_dead_letters: bool,
     pub(crate) has_delays: bool,
-    /// Unfinished records beyond which no more are read.
+    /// The most unfinished records that are tracked. At this limit, no more are read.
     pub(crate) tracked_max: i64,
 }
 
@@ -83,7 +83,7 @@ impl Policy {
 
     /// The `Readiness` of a tracked offset that the log does not have. Only a scan or a delivery
     /// shows that it was a job, and not a marker or an earlier gap.
-    fn absent(&self, readiness: Readiness, deliveries: u16) -> Readiness {
+    fn readiness_if_absent(&self, readiness: Readiness, deliveries: u16) -> Readiness {
         match readiness {
             Readiness::Gone | Readiness::Removed => readiness,
             _ if deliveries > 0 || (self.scans() && readiness != Readiness::Unread) => {
@@ -98,7 +98,7 @@ impl Policy {
         let is_job = run.readiness == Readiness::Removed;
         // A member that has the job may still complete it.
         let needs_letter = is_job && run.lock().is_none();
-        run.change(if needs_letter { self.given_up(Cause::Removed) } else { State::Finished });
+        run.change(if needs_letter { self.state_after_giving_up(Cause::Removed) } else { State::Finished });
         let end = if is_job { run.offsets.end } else { run.offsets.end.min(log_start) };
         len(&(run.offsets.start..end)).unsigned_abs()
     }
@@ -109,17 +109,17 @@ impl Policy {
         if run.lock().is_some_and(|lock| lock.is_inherited() && !lock.owner.is_receipt()) {
             run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
         }
-        run.change(self.released(run.deliveries, retry_at_ms));
+        run.change(self.state_after_release(run.deliveries, retry_at_ms));
     }
 
     /// The wait after `deliveries` failed deliveries.
-    fn backoff_after(&self, deliveries: u16) -> i64 {
+    fn backoff_ms_after(&self, deliveries: u16) -> i64 {
         let Some(doublings) = deliveries.checked_sub(1) else { return 0 };
         self.backoff_ms.saturating_mul(1 << doublings.min(32)).min(self.backoff_ms_max)
     }
 
     /// The state of a record that is given up.
-    fn given_up(&self, cause: Cause) -> State {
+    fn state_after_giving_up(&self, cause: Cause) -> State {
         if self.has_dead_letters && !Mutant::DeadLetterSkipped.is_active() {
             State::Archiving(cause)
         } else {
@@ -128,9 +128,9 @@ impl Policy {
     }
 
     /// The state after a delivery that ended without a result.
-    fn released(&self, deliveries: u16, retry_at_ms: i64) -> State {
+    fn state_after_release(&self, deliveries: u16, retry_at_ms: i64) -> State {
         if deliveries >= self.delivery_limit {
-            self.given_up(Cause::DeliveryLimit)
+            self.state_after_giving_up(Cause::DeliveryLimit)
         } else if Mutant::ShareReleaseArchives.is_active() {
             State::Finished
         } else {
@@ -140,8 +140,8 @@ impl Policy {
 
     /// The time of the next delivery, if the last one failed at `now_ms`.
     fn retry_at_ms(&self, deliveries: u16, now_ms: i64) -> i64 {
-        match self.backoff_after(deliveries) {
-            0 => runs::AT_ONCE,
+        match self.backoff_ms_after(deliveries) {
+            0 => runs::NO_BACKOFF,
             wait_ms => now_ms.saturating_add(wait_ms),
         }
     }
@@ -203,11 +203,11 @@ pub(crate) struct SharePartition {
 
 impl SharePartition {
     pub(crate) fn start(&self) -> Offset {
-        self.unsettled_from(Offset::ZERO)
+        self.first_unfinished_from(Offset::ZERO)
     }
 
     /// The first offset from `from` on that is not stored as finished.
-    fn unsettled_from(&self, from: Offset) -> Offset {
+    fn first_unfinished_from(&self, from: Offset) -> Offset {
         let active =
             self.runs.overlapping(&(from..self.runs.end())).first().map(|run| run.offsets.start);
         let first = self.waiting.offsets(from).take(1).chain(active).min();
@@ -248,7 +248,7 @@ impl SharePartition {
         let mut has_changed = !released.is_empty();
         self.release_keys(released);
         let unwanted =
-            [Some(Class::Gone), (!self.policy.has_dead_letters).then_some(Class::Letter)];
+            [Some(WaitClass::Gone), (!self.policy.has_dead_letters).then_some(WaitClass::Letter)];
         if let Some(class) =
             unwanted.into_iter().flatten().find(|class| self.waiting.count(*class) > 0)
         {
@@ -270,8 +270,8 @@ impl SharePartition {
                 _ if run.readiness.is_gone() => {
                     self.totals.expired += policy.discard(run, self.log_start)
                 }
-                State::Available { at_ms } if at_ms != runs::AT_ONCE && at_ms <= now_ms => {
-                    run.state = State::Available { at_ms: runs::AT_ONCE };
+                State::Available { at_ms } if at_ms != runs::NO_BACKOFF && at_ms <= now_ms => {
+                    run.state = State::Available { at_ms: runs::NO_BACKOFF };
                 }
                 _ => continue,
             }
@@ -280,16 +280,16 @@ impl SharePartition {
         if has_changed {
             self.compact_runs();
         }
-        self.wake_if_idle() || has_changed
+        self.activate_if_idle() || has_changed
     }
 
     fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
         let policy = self.policy;
         self.runs
-            .update(ranges, |run, ()| run.readiness = policy.absent(run.readiness, run.deliveries));
+            .update(ranges, |run, ()| run.readiness = policy.readiness_if_absent(run.readiness, run.deliveries));
         for (offsets, ()) in ranges {
             self.waiting.update(offsets, |job| {
-                job.readiness = policy.absent(job.readiness, job.deliveries)
+                job.readiness = policy.readiness_if_absent(job.readiness, job.deliveries)
             });
         }
     }
@@ -298,7 +298,7 @@ impl SharePartition {
     fn compact_runs(&mut self) {
         let mut released = Vec::new();
         for run in self.runs.compact_runs() {
-            if run.is_settled() {
+            if run.is_durably_finished() {
                 released.extend(run.key.zip(Some(run.offsets.start)));
             } else {
                 self.waiting.put_run(&run, self.now.monotonic_ms);
@@ -336,7 +336,7 @@ impl SharePartition {
         for run in self.runs.iter_mut() {
             // An inherited lock was never part of this session.
             if run.lock_of(owner).is_some_and(|lock| !lock.is_inherited()) {
-                policy.unlock(run, runs::AT_ONCE);
+                policy.unlock(run, runs::NO_BACKOFF);
                 has_changed = true;
             } else if let Some(undo) = run.undo.as_mut().filter(|undo| undo.lock.owner == owner) {
                 undo.lock.until_ms = i64::MIN;
@@ -349,7 +349,7 @@ impl SharePartition {
     pub(crate) fn due_at_ms(&self) -> Option<i64> {
         let due = |run: &Run| match run.state {
             State::Acquired(lock) => Some(lock.until_ms),
-            State::Available { at_ms } if at_ms != runs::AT_ONCE => Some(at_ms),
+            State::Available { at_ms } if at_ms != runs::NO_BACKOFF => Some(at_ms),
             _ => None,
         };
         self.runs.iter().filter_map(due).chain(self.waiting.due_at_ms(self.now)).min()
@@ -362,17 +362,17 @@ impl SharePartition {
         let mut counts = Counts {
             backlog: untracked + self.waiting.len().unsigned_abs(),
             acquired: 0,
-            backing_off: waiting(Class::Backoff),
-            archiving: waiting(Class::Letter),
-            delayed: waiting(Class::Delay),
-            behind_key: waiting(Class::Key),
+            backing_off: waiting(WaitClass::Backoff),
+            archiving: waiting(WaitClass::Letter),
+            delayed: waiting(WaitClass::Delay),
+            behind_key: waiting(WaitClass::Key),
         };
         for run in self.runs.iter().filter(|run| run.state != State::Finished) {
             let records = run.len().unsigned_abs();
             counts.backlog += records;
             match run.state {
                 State::Acquired(_) => counts.acquired += records,
-                State::Available { at_ms } if at_ms != runs::AT_ONCE => {
+                State::Available { at_ms } if at_ms != runs::NO_BACKOFF => {
                     counts.backing_off += records;
                 }
                 State::Archiving(_) => counts.archiving += records,

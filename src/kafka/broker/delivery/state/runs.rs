@@ -11,7 +11,7 @@ use std::ops::Range;
 const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The retry time of a record that need not wait.
-pub(super) const AT_ONCE: i64 = i64::MIN;
+pub(super) const NO_BACKOFF: i64 = i64::MIN;
 
 /// The `session` values of a receipt's lock: granted by this leader, or by an earlier one.
 const RECEIPT: u64 = u64::MAX;
@@ -131,7 +131,7 @@ pub(super) struct Run {
     pub(super) state: State,
     pub(super) deliveries: u16,
     /// The number of records in its last delivery; 0 if unknown.
-    pub(super) delivered_among: u16,
+    pub(super) last_delivery_size: u16,
     pub(super) durability: Durability,
     /// Set while an acknowledgement waits for the store.
     pub(super) undo: Option<Undo>,
@@ -145,9 +145,9 @@ impl Run {
     pub(super) fn fresh(offsets: Range<Offset>) -> Self {
         Self {
             offsets,
-            state: State::Available { at_ms: AT_ONCE },
+            state: State::Available { at_ms: NO_BACKOFF },
             deliveries: 0,
-            delivered_among: 0,
+            last_delivery_size: 0,
             durability: Durability::Stored,
             undo: None,
             key: None,
@@ -176,7 +176,7 @@ impl Run {
     pub(super) fn revoke(&mut self, owner: Owner) {
         if self.lock_of(owner).is_some() {
             self.deliveries = self.deliveries.saturating_sub(1);
-            self.change(State::Available { at_ms: AT_ONCE });
+            self.change(State::Available { at_ms: NO_BACKOFF });
         }
     }
 
@@ -184,14 +184,14 @@ impl Run {
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.readiness, Readiness::Free | Readiness::Next)
             && match self.state {
-                State::Available { at_ms } => at_ms == AT_ONCE && self.undo.is_none(),
+                State::Available { at_ms } => at_ms == NO_BACKOFF && self.undo.is_none(),
                 State::Acquired(_) => Mutant::ShareLockIgnored.is_active(),
                 State::Delayed { .. } | State::Archiving(_) | State::Finished => false,
             }
     }
 
     /// Whether it is finished for every later leader too.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_durably_finished(&self) -> bool {
         self.state == State::Finished && self.durability == Durability::Stored
     }
 
@@ -200,7 +200,7 @@ impl Run {
         self.durability == Durability::Stored
             && match self.state {
                 State::Available { at_ms } => {
-                    at_ms != AT_ONCE || self.readiness == Readiness::Behind
+                    at_ms != NO_BACKOFF || self.readiness == Readiness::Behind
                 }
                 State::Delayed { .. } | State::Archiving(_) => true,
                 State::Acquired(_) | State::Finished => false,
@@ -228,7 +228,7 @@ impl Run {
             return false;
         }
         let has_same_history = (self.state == State::Finished && self.undo.is_none())
-            || (self.deliveries, self.delivered_among) == (other.deliveries, other.delivered_among);
+            || (self.deliveries, self.last_delivery_size) == (other.deliveries, other.last_delivery_size);
         has_same_history
             && (self.state, self.durability, self.undo, self.readiness)
                 == (other.state, other.durability, other.undo, other.readiness)
@@ -239,8 +239,8 @@ impl Run {
     }
 }
 
-/// Ascending runs below `end()`. An offset between them is settled or waits, and later offsets were
-/// never delivered.
+/// Ascending runs below `end()`. An offset between them is durably finished or waits, and later
+/// offsets were never delivered.
 #[derive(Debug)]
 pub(super) struct Runs {
     end: Offset,
@@ -306,7 +306,7 @@ impl Runs {
         first..self.list.partition_point(|run| run.offsets.start < offsets.end)
     }
 
-    /// The runs that have any of these offsets, whole.
+    /// The runs that overlap these offsets. They are not trimmed to the range.
     pub(super) fn overlapping(&self, offsets: &Range<Offset>) -> &[Run] {
         &self.list[self.indexes(offsets)]
     }
@@ -366,15 +366,15 @@ impl Runs {
         self.list.splice(indexes, parts);
     }
 
-    /// Merges equal neighbours. Removes and returns the runs that are settled or wait.
+    /// Merges equal neighbours. Removes and returns the runs that are durably finished or wait.
     pub(super) fn compact_runs(&mut self) -> Vec<Run> {
         self.list.dedup_by(|later, earlier| {
-            let can_merge_with = earlier.can_merge_with(later);
-            if can_merge_with {
+            let can_merge = earlier.can_merge_with(later);
+            if can_merge {
                 earlier.offsets.end = later.offsets.end;
             }
-            can_merge_with
+            can_merge
         });
-        self.list.extract_if(.., |run| run.is_settled() || run.waits()).collect()
+        self.list.extract_if(.., |run| run.is_durably_finished() || run.waits()).collect()
     }
 }

@@ -3,8 +3,8 @@
 //! A new leader reads them again only for the unfinished records that the stored index lacks.
 
 use super::keys::{KeyHash, Keys};
-use super::runs::{AT_ONCE, Readiness, Run, State};
-use super::waiting::{Class, Job, Wait};
+use super::runs::{NO_BACKOFF, Readiness, Run, State};
+use super::waiting::{WaitClass, Job, Wait};
 use super::{Acquisition, SharePartition};
 use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX};
 use purlin_base::types::{Offset, TimestampMs};
@@ -62,7 +62,7 @@ impl SharePartition {
     }
 
     pub(super) fn first_unread(&self) -> Offset {
-        self.unsettled_from(self.scanned.max(self.log_start))
+        self.first_unfinished_from(self.scanned.max(self.log_start))
     }
 
     /// The offset from which the log has to be read in order.
@@ -82,8 +82,8 @@ impl SharePartition {
     }
 
     /// The offsets to scan without a fetch, so that delayed jobs are known while no member fetches.
-    pub(crate) fn unread_ahead(&self) -> Option<Range<Offset>> {
-        let undelayed = self.waiting.total(&[Class::Key, Class::Repeat, Class::Fetch]);
+    pub(crate) fn read_ahead_range(&self) -> Option<Range<Offset>> {
+        let undelayed = self.waiting.total(&[WaitClass::Key, WaitClass::Repeat, WaitClass::Fetch]);
         (self.policy.has_delays && undelayed < AHEAD_RECORDS_MAX as i64)
             .then(|| self.next_scan())?
     }
@@ -104,20 +104,20 @@ impl SharePartition {
         // Extend the range over waiting jobs, several offsets at a time, up to the first wide gap.
         let mut end = first;
         while end.since(first) < SCAN_RECORDS_MAX as i64 {
-            let near = |stride| {
+            let next_nearby = |stride| {
                 self.waiting
                     .offsets(end.plus(stride))
                     .next()
                     .filter(|offset| offset.since(end) <= READ_GAP_RECORDS_MAX)
             };
-            let Some(offset) = near(READ_GAP_RECORDS_MAX / 2).or_else(|| near(0)) else { break };
+            let Some(offset) = next_nearby(READ_GAP_RECORDS_MAX / 2).or_else(|| next_nearby(0)) else { break };
             end = offset.next();
         }
         Some(first..end)
     }
 
-    /// Takes in as much of a scan as the limits allow.
-    pub(crate) fn learn(&mut self, acquisition: &Acquisition, scan: &Scan) {
+    /// Applies as much of a scan as the limits allow.
+    pub(crate) fn apply_scan(&mut self, acquisition: &Acquisition, scan: &Scan) {
         let mut next = self.first_unread();
         if !self.policy.scans() || !scan.offsets.contains(&next) {
             return;
@@ -129,8 +129,8 @@ impl SharePartition {
         let mut jobs = Vec::new();
         let mut known = self.waiting.within(next..scan.offsets.end).peekable();
         let records = &scan.records[scan.records.partition_point(|record| record.offset < next)..];
-        for seen in records.iter().map(Some).chain([None]) {
-            let gap = next..seen.map_or(scan.offsets.end, |record| record.offset);
+        for scanned_record in records.iter().map(Some).chain([None]) {
+            let gap = next..scanned_record.map_or(scan.offsets.end, |record| record.offset);
             next = gap.end;
             if !gap.is_empty() {
                 let has_unknown_key = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
@@ -140,30 +140,30 @@ impl SharePartition {
                     break;
                 }
             }
-            let Some(seen) = seen.filter(|_| tracking_capacity > 0) else { break };
+            let Some(scanned_record) = scanned_record.filter(|_| tracking_capacity > 0) else { break };
             let offsets = next..next.next();
             next = offsets.end;
-            let job = if seen.offset >= self.runs.end() {
+            let job = if scanned_record.offset >= self.runs.end() {
                 self.runs.skip_to(next);
-                Some(Job::of(&Run::fresh(offsets.clone()), seen.offset, self.now.monotonic_ms))
+                Some(Job::of(&Run::fresh(offsets.clone()), scanned_record.offset, self.now.monotonic_ms))
             } else {
-                while known.next_if(|job| { job.offset } < seen.offset).is_some() {}
-                known.next_if(|job| { job.offset } == seen.offset).copied()
+                while known.next_if(|job| { job.offset } < scanned_record.offset).is_some() {}
+                known.next_if(|job| { job.offset } == scanned_record.offset).copied()
             };
             if job.is_none() && self.runs.overlapping(&offsets).is_empty() {
                 continue;
             }
             tracking_capacity -= 1;
-            let key = seen.key.filter(|_| self.policy.is_ordered);
-            let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, seen.offset));
+            let key = scanned_record.key.filter(|_| self.policy.is_ordered);
+            let readiness = key.map_or(Readiness::Free, |key| self.keys.push(key, scanned_record.offset));
             let delay =
-                seen.deliver_at.filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
+                scanned_record.deliver_at.filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
             let Some(mut job) = job else {
                 active.push((offsets, (key, readiness, delay)));
                 continue;
             };
             (job.key, job.readiness) = (key, readiness);
-            if let Some(at) = delay.filter(|_| job.class() != Class::Letter) {
+            if let Some(at) = delay.filter(|_| job.class() != WaitClass::Letter) {
                 (job.wait, job.due_ms) = (Wait::Delay, at.0);
             }
             jobs.push(job);
@@ -178,7 +178,7 @@ impl SharePartition {
             }
         });
         self.mark_gone(&gaps);
-        self.wake_for(acquisition);
+        self.activate_for(acquisition);
         self.advance(self.now.monotonic_ms, self.log_start);
         self.compact_runs();
     }
@@ -186,12 +186,12 @@ impl SharePartition {
     /// The next waiting job to look for in the log. `compactions` is how often the cleaner has run.
     pub(crate) fn next_to_verify(
         &mut self,
-        round: VerificationScope,
+        scope: VerificationScope,
         compactions: u64,
     ) -> Option<Offset> {
-        let cursor = &mut self.verified[round as usize];
+        let cursor = &mut self.verified[scope as usize];
         let from = std::mem::replace(cursor, Offset::ZERO);
-        if matches!(round, VerificationScope::All)
+        if matches!(scope, VerificationScope::All)
             && from == Offset::ZERO
             && self.verified_compactions.replace(compactions) == Some(compactions)
         {
@@ -200,13 +200,13 @@ impl SharePartition {
         for job in self.waiting.within(from..self.runs.end()).take(VERIFIED_RECORDS_MAX) {
             let offset = job.offset;
             *cursor = offset.next();
-            let is_wanted = match round {
+            let is_wanted = match scope {
                 VerificationScope::Blocking => {
-                    job.class() == Class::Delay
+                    job.class() == WaitClass::Delay
                         && job.key.is_some_and(|key| self.keys.after(key, offset).is_some())
                 }
                 VerificationScope::All => {
-                    matches!(job.class(), Class::Delay | Class::Backoff | Class::Key)
+                    matches!(job.class(), WaitClass::Delay | WaitClass::Backoff | WaitClass::Key)
                 }
             };
             if is_wanted {
@@ -217,13 +217,13 @@ impl SharePartition {
     }
 
     /// Applies the scan that [`Self::next_to_verify`] asked for.
-    pub(crate) fn verify(&mut self, round: VerificationScope, scan: &Scan) {
-        self.verified[round as usize] = scan.offsets.end;
+    pub(crate) fn verify(&mut self, scope: VerificationScope, scan: &Scan) {
+        self.verified[scope as usize] = scan.offsets.end;
         self.drop_absent(scan);
     }
 
     /// Whether a fetch has passed `offset`, which may have had a record then.
-    pub(crate) fn has_passed(&self, offset: Offset) -> bool {
+    pub(crate) fn is_below_tracked_end(&self, offset: Offset) -> bool {
         offset < self.runs.end()
     }
 
@@ -232,7 +232,7 @@ impl SharePartition {
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
             if scan.records.binary_search_by_key(&{ job.offset }, |record| record.offset).is_err() {
-                job.readiness = self.policy.absent(job.readiness, job.deliveries);
+                job.readiness = self.policy.readiness_if_absent(job.readiness, job.deliveries);
             }
         });
         let present = || scan.records.iter().map(|record| record.offset);
@@ -242,7 +242,7 @@ impl SharePartition {
         let active: Vec<_> = active.take(self.runs.write_capacity()).collect();
         self.runs.update(&active, |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.readiness = self.policy.absent(run.readiness, run.deliveries);
+                run.readiness = self.policy.readiness_if_absent(run.readiness, run.deliveries);
             }
         });
         self.advance(self.now.monotonic_ms, self.log_start);
@@ -258,7 +258,7 @@ impl SharePartition {
         for run in self.runs.iter_mut() {
             (run.key, run.readiness) = (None, reset(run.readiness));
             if matches!(run.state, State::Delayed { .. }) {
-                run.state = State::Available { at_ms: AT_ONCE };
+                run.state = State::Available { at_ms: NO_BACKOFF };
             }
         }
         self.waiting.update(&(Offset::ZERO..self.runs.end()), |job| {

@@ -80,9 +80,9 @@ impl Fixture {
             };
             let records = batch.clone().map(seen).collect();
             self.state
-                .learn(&acquisition, &Scan { offsets: unread.start..Offset(batch.end), records });
+                .apply_scan(&acquisition, &Scan { offsets: unread.start..Offset(batch.end), records });
         }
-        while let Some(wanted) = self.state.wanted(&acquisition) {
+        while let Some(wanted) = self.state.next_read_range(&acquisition) {
             let first = self.log.partition_point(|batch| batch.end <= wanted.start.0);
             let count = self.log[first..].partition_point(|batch| batch.start < wanted.end.0);
             let batch = |batch: &Range<i64>| Batch {

@@ -5,13 +5,14 @@
 
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
-use super::runs::{AT_ONCE, Cause, Readiness, Run, State};
+use super::runs::{NO_BACKOFF, Cause, Readiness, Run, State};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// How long the next record of a key waits for its predecessor's dead letter.
 pub(crate) const LETTER_KEY_WAIT_MS: i64 = 1_000;
 
+/// The deadline that a job waits for, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     None,
@@ -31,7 +32,7 @@ pub(super) struct Job {
     pub(super) key: Option<KeyHash>,
     pub(super) due_ms: i64,
     pub(super) deliveries: u16,
-    delivered_among: u16,
+    last_delivery_size: u16,
     pub(super) wait: Wait,
     pub(super) readiness: Readiness,
 }
@@ -40,7 +41,7 @@ const _: () = assert!(size_of::<Job>() == 30);
 
 /// What a job waits for first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum WaitClass {
     Letter,
     Gone,
     Delay,
@@ -58,17 +59,17 @@ impl Job {
         let (wait, due_ms) = match run.state {
             State::Archiving(cause) => (Wait::Letter(cause), now_ms + LETTER_KEY_WAIT_MS),
             State::Delayed { at } => (Wait::Delay, at.0),
-            State::Available { at_ms } if at_ms != AT_ONCE => (Wait::Backoff, at_ms),
-            _ => (Wait::None, AT_ONCE),
+            State::Available { at_ms } if at_ms != NO_BACKOFF => (Wait::Backoff, at_ms),
+            _ => (Wait::None, NO_BACKOFF),
         };
-        let Run { key, deliveries, delivered_among, readiness, .. } = *run;
-        Self { offset, key, due_ms, deliveries, delivered_among, wait, readiness }
+        let Run { key, deliveries, last_delivery_size, readiness, .. } = *run;
+        Self { offset, key, due_ms, deliveries, last_delivery_size, wait, readiness }
     }
 
     pub(super) fn into_run(self) -> Run {
-        let Self { offset, key, due_ms, deliveries, delivered_among, wait, readiness } = self;
+        let Self { offset, key, due_ms, deliveries, last_delivery_size, wait, readiness } = self;
         let state = match wait {
-            Wait::None => State::Available { at_ms: AT_ONCE },
+            Wait::None => State::Available { at_ms: NO_BACKOFF },
             Wait::Delay => State::Delayed { at: TimestampMs(due_ms) },
             Wait::Backoff => State::Available { at_ms: due_ms },
             Wait::Letter(cause) => State::Archiving(cause),
@@ -77,22 +78,22 @@ impl Job {
             state,
             key,
             deliveries,
-            delivered_among,
+            last_delivery_size,
             readiness,
             ..Run::fresh(offset..offset.next())
         }
     }
 
-    pub(super) fn class(&self) -> Class {
+    pub(super) fn class(&self) -> WaitClass {
         match (self.wait, self.readiness) {
-            (Wait::Letter(_), _) => Class::Letter,
-            (_, Readiness::Gone | Readiness::Removed) => Class::Gone,
-            (Wait::Delay, _) => Class::Delay,
-            (Wait::Backoff, _) => Class::Backoff,
-            (_, Readiness::Unread) => Class::Scan,
-            (_, Readiness::Behind) => Class::Key,
-            (_, readiness) if readiness.is_repeat(self.deliveries) => Class::Repeat,
-            (_, Readiness::Free | Readiness::Next) => Class::Fetch,
+            (Wait::Letter(_), _) => WaitClass::Letter,
+            (_, Readiness::Gone | Readiness::Removed) => WaitClass::Gone,
+            (Wait::Delay, _) => WaitClass::Delay,
+            (Wait::Backoff, _) => WaitClass::Backoff,
+            (_, Readiness::Unread) => WaitClass::Scan,
+            (_, Readiness::Behind) => WaitClass::Key,
+            (_, readiness) if readiness.is_repeat(self.deliveries) => WaitClass::Repeat,
+            (_, Readiness::Free | Readiness::Next) => WaitClass::Fetch,
         }
     }
 
@@ -108,7 +109,8 @@ impl Job {
     }
 }
 
-/// A reading of both clocks, or a deadline on either. The default is never.
+/// A reading of both clocks, or a deadline on either. The default is a deadline that is never
+/// reached.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Time {
     pub(super) monotonic_ms: i64,
@@ -134,6 +136,7 @@ impl Time {
     }
 }
 
+/// The earliest deadline of a block's jobs, and a bit for each of their classes.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     due: Time,
@@ -141,7 +144,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn has(&self, class: Class) -> bool {
+    fn has(&self, class: WaitClass) -> bool {
         self.classes & 1 << class as u8 != 0
     }
 }
@@ -182,27 +185,28 @@ impl JobCounts {
     }
 }
 
+/// The waiting jobs of one share-partition, in order of offset.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     jobs: Blocks<Job>,
-    tally: JobCounts,
+    job_counts: JobCounts,
 }
 
 impl Waiting {
     pub(super) fn len(&self) -> i64 {
-        self.tally.by_class.iter().sum()
+        self.job_counts.by_class.iter().sum()
     }
 
-    pub(super) fn count(&self, class: Class) -> i64 {
-        self.tally.by_class[class as usize]
+    pub(super) fn count(&self, class: WaitClass) -> i64 {
+        self.job_counts.by_class[class as usize]
     }
 
-    pub(super) fn total(&self, classes: &[Class]) -> i64 {
+    pub(super) fn total(&self, classes: &[WaitClass]) -> i64 {
         classes.iter().map(|class| self.count(*class)).sum()
     }
 
     pub(super) fn unread(&self) -> i64 {
-        self.tally.unread
+        self.job_counts.unread
     }
 
     pub(super) fn offsets(&self, from: Offset) -> impl Iterator<Item = Offset> {
@@ -231,7 +235,7 @@ impl Waiting {
         jobs.for_each(|job| self.put(job));
     }
 
-    pub(super) fn of_class(&self, class: Class) -> impl Iterator<Item = &Job> {
+    pub(super) fn of_class(&self, class: WaitClass) -> impl Iterator<Item = &Job> {
         let blocks = self.jobs.summaries().filter(move |(summary, _)| summary.has(class));
         blocks
             .flat_map(|(_, jobs)| jobs)
@@ -241,9 +245,9 @@ impl Waiting {
 
     /// Adds a job, or replaces it.
     pub(super) fn put(&mut self, job: Job) {
-        self.tally.add(&job, 1);
+        self.job_counts.add(&job, 1);
         if let Some(old) = self.jobs.insert(job) {
-            self.tally.add(&old, -1);
+            self.job_counts.add(&old, -1);
         }
     }
 
@@ -253,15 +257,15 @@ impl Waiting {
     }
 
     pub(super) fn remove(&mut self, offset: Offset) -> Option<Run> {
-        self.jobs.remove(offset).inspect(|job| self.tally.add(job, -1)).map(Job::into_run)
+        self.jobs.remove(offset).inspect(|job| self.job_counts.add(job, -1)).map(Job::into_run)
     }
 
     /// Removes the first `count` jobs of these classes, from an offset on.
-    pub(super) fn take(&mut self, classes: &[Class], from: Offset, count: i64) -> Vec<Run> {
+    pub(super) fn take(&mut self, classes: &[WaitClass], from: Offset, count: i64) -> Vec<Run> {
         let count = usize::try_from(count.min(self.total(classes))).unwrap_or(0);
-        let mut taken = Vec::with_capacity(count);
+        let mut removed = Vec::with_capacity(count);
         if count > 0 {
-            self.jobs.revise(
+            self.jobs.modify_blocks(
                 from,
                 |summary| classes.iter().any(|class| summary.has(*class)),
                 |jobs| {
@@ -269,28 +273,28 @@ impl Waiting {
                         .extract_if(.., |job| {
                             job.sort_key() >= from && classes.contains(&job.class())
                         })
-                        .take(count - taken.len())
+                        .take(count - removed.len())
                     {
-                        self.tally.add(&job, -1);
-                        taken.push(job.into_run());
+                        self.job_counts.add(&job, -1);
+                        removed.push(job.into_run());
                     }
-                    taken.len() < count
+                    removed.len() < count
                 },
             );
         }
-        taken
+        removed
     }
 
     pub(super) fn update(&mut self, offsets: &Range<Offset>, mut change: impl FnMut(&mut Job)) {
         if self.offsets(offsets.start).next().is_none_or(|first| first >= offsets.end) {
             return;
         }
-        self.jobs.revise(
+        self.jobs.modify_blocks(
             offsets.start,
             |_| true,
             |jobs| {
                 let within = jobs.iter_mut().filter(|job| offsets.contains(&job.sort_key()));
-                within.for_each(|job| self.tally.change(job, &mut change));
+                within.for_each(|job| self.job_counts.change(job, &mut change));
                 jobs.last().is_some_and(|job| job.sort_key() < offsets.end)
             },
         );
@@ -299,23 +303,23 @@ impl Waiting {
     /// Ends the waits that are over. Returns the dead letters that no longer hold back their keys.
     pub(super) fn expire(&mut self, now: Time) -> Vec<(KeyHash, Offset)> {
         let mut released = Vec::new();
-        if self.tally.due.is_reached(now) {
-            self.jobs.revise(
+        if self.job_counts.due.is_reached(now) {
+            self.jobs.modify_blocks(
                 Offset::ZERO,
                 |summary| summary.due.is_reached(now),
                 |jobs| {
                     for job in jobs.iter_mut().filter(|job| job.due().is_reached(now)) {
-                        if job.class() == Class::Letter {
+                        if job.class() == WaitClass::Letter {
                             released.extend(job.key.zip(Some(job.offset)));
                             job.key = None;
                         } else {
-                            self.tally.change(job, |job| job.wait = Wait::None);
+                            self.job_counts.change(job, |job| job.wait = Wait::None);
                         }
                     }
                     true
                 },
             );
-            self.tally.due =
+            self.job_counts.due =
                 self.jobs.summaries().fold(Time::default(), |due, summary| due.min(summary.0.due));
         }
         released
@@ -323,7 +327,7 @@ impl Waiting {
 
     /// When [`Self::expire`] may next have work, on the monotonic clock.
     pub(super) fn due_at_ms(&self, now: Time) -> Option<i64> {
-        let Time { monotonic_ms, wall_ms } = self.tally.due;
+        let Time { monotonic_ms, wall_ms } = self.job_counts.due;
         let delay = (wall_ms < i64::MAX)
             .then(|| wall_ms.saturating_sub(now.wall_ms).saturating_add(now.monotonic_ms));
         delay.into_iter().chain((monotonic_ms < i64::MAX).then_some(monotonic_ms)).min()
