@@ -17,7 +17,7 @@ pub fn is_known(handles: &Handles, name: &str) -> bool {
     let statics = handles.statics();
     let layers = image.config_layers(None, handles.node, &statics);
     let config = &*handles.config;
-    let mut own = [
+    let mut local_addresses = [
         HTTP_ADVERTISED_URL.get(&layers),
         HTTP_LISTENER.get(config),
         SCHEMA_REGISTRY_ADVERTISED_URL.get(config),
@@ -26,7 +26,7 @@ pub fn is_known(handles: &Handles, name: &str) -> bool {
     .into_iter()
     .flatten();
     HTTP_ALLOWED_HOSTS.get(&layers).iter().any(|entry| is_listed(name, entry))
-        || own.any(|address| leads_to(name, &address))
+        || local_addresses.any(|address| leads_to(name, &address))
         || image.brokers().any(|broker| {
             let endpoints = advertised::endpoints(image.state(), broker);
             leads_to(name, &broker.rpc)

@@ -88,7 +88,7 @@ impl Access {
     }
 
     /// Whether a listing may show this topic.
-    pub(super) fn sees_topic(&self, name: &str) -> bool {
+    pub(super) fn may_list_topic(&self, name: &str) -> bool {
         self.allows(Operation::Describe, Resource::topic(name))
     }
 
@@ -107,15 +107,15 @@ impl Access {
 
     /// As [`Self::may`] with Read. A fetch asks once per partition, so the last topic is cached.
     pub(super) fn may_read(&self, topic: &TopicName) -> bool {
-        self.may_again(Operation::Read, topic, |this| &this.readable)
+        self.may_cached(Operation::Read, topic, |this| &this.readable)
     }
 
     /// As [`Self::may`] with Write. Every produce request asks, so the last topic is cached.
     pub(super) fn may_write(&self, topic: &TopicName) -> bool {
-        self.may_again(Operation::Write, topic, |this| &this.writable)
+        self.may_cached(Operation::Write, topic, |this| &this.writable)
     }
 
-    fn may_again(
+    fn may_cached(
         &self,
         operation: Operation,
         topic: &TopicName,
@@ -175,11 +175,11 @@ impl Access {
         let image = this.metadata.image();
         let enforced = this.enforced(&image);
         let applies_groups = enforced.applies_groups;
-        let of_token = if applies_groups { this.session.groups.revision() } else { 0 };
+        let token_revision = if applies_groups { this.session.groups.revision() } else { 0 };
         let rules = Arc::clone(image.state().access());
         let policy = Arc::clone(&this.policy);
         let session = Arc::clone(&this.session);
-        Some(Viewer::new(enforced.revision().wrapping_add(of_token), move |topic| {
+        Some(Viewer::new(enforced.revision().wrapping_add(token_revision), move |topic| {
             let enforced = Enforced { rules: &rules, applies_groups };
             policy.allows(enforced, &session, Operation::Describe, Resource::topic(topic))
         }))

@@ -39,18 +39,18 @@ macro_rules! commands {
 /// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs. A reply is
 /// charged for its memory as a part of its carrier's response.
 static COMMANDS: &[Command] = commands! {
-    DescribeCluster, tags::VERIFY_TAG, Administrator, Alone => commands::verify;
-    DescribeCluster, tags::STOP_TAG, Observer, Alone => commands::stop_check;
-    DescribeCluster, tags::REGISTRY_TAG, InHandler, Alone => commands::registry;
-    DescribeCluster, tags::MIRROR_TAG, InHandler, Alone => commands::extension;
-    DescribeCluster, tags::RESTORE_POINT_TAG, Administrator, Alone => commands::restore_point;
-    DescribeCluster, tags::REPORT_TAG, Observer, Added => commands::report;
-    UpdateFeatures, tags::CONTROL_TAG, Administrator, Alone => super::trust::serve;
-    UpdateFeatures, tags::RESOLUTION_TAG, Administrator, Alone => commands::bucket;
-    UpdateFeatures, tags::VOTE_TAG, Administrator, Alone => commands::move_vote;
-    UpdateFeatures, tags::CONTROLLER_TAG, Administrator, Alone => commands::move_controller;
-    AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator, Alone => commands::rebalance;
-    ListPartitionReassignments, tags::REBALANCE_TAG, Observer, Added => commands::rebalance_query;
+    DescribeCluster, tags::VERIFY_TAG, Administrator, CommandOnly => commands::verify;
+    DescribeCluster, tags::STOP_TAG, Observer, CommandOnly => commands::stop_check;
+    DescribeCluster, tags::REGISTRY_TAG, InHandler, CommandOnly => commands::registry;
+    DescribeCluster, tags::MIRROR_TAG, InHandler, CommandOnly => commands::extension;
+    DescribeCluster, tags::RESTORE_POINT_TAG, Administrator, CommandOnly => commands::restore_point;
+    DescribeCluster, tags::REPORT_TAG, Observer, WithCarrier => commands::report;
+    UpdateFeatures, tags::CONTROL_TAG, Administrator, CommandOnly => super::trust::serve;
+    UpdateFeatures, tags::RESOLUTION_TAG, Administrator, CommandOnly => commands::bucket;
+    UpdateFeatures, tags::VOTE_TAG, Administrator, CommandOnly => commands::move_vote;
+    UpdateFeatures, tags::CONTROLLER_TAG, Administrator, CommandOnly => commands::move_controller;
+    AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator, CommandOnly => commands::rebalance;
+    ListPartitionReassignments, tags::REBALANCE_TAG, Observer, WithCarrier => commands::rebalance_query;
 };
 
 /// Passes the table of APIs to the macro `$with`.

@@ -12,20 +12,20 @@ use purlin_base::types::memory::MemoryBudget;
 use purlin_settings::broker::MEMORY_BYTES;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BatchSizes {
+pub(super) struct BatchSizeLimits {
     /// The largest batch in bytes for a partition with one replica.
     pub(super) single: usize,
     pub(super) replicated: usize,
 }
 
-impl BatchSizes {
+impl BatchSizeLimits {
     pub(super) fn within(budget: MemoryBudget) -> Self {
         let bytes = usize::try_from(budget.bytes()).unwrap_or(usize::MAX);
         Self { single: bytes / 3, replicated: bytes / 32 * 7 }
     }
 
-    /// Refuses a batch whose records were [dropped on arrival](skim).
-    pub(super) fn check_whole(self, batch: &[u8]) -> Result<(), ProduceFailure> {
+    /// Refuses a batch whose records were dropped on arrival.
+    pub(super) fn check_not_dropped(self, batch: &[u8]) -> Result<(), ProduceFailure> {
         match skim::original_bytes(batch) {
             None => Ok(()),
             Some(bytes) if bytes > self.single => Err(too_large(bytes, self.single)),
@@ -52,14 +52,14 @@ impl BatchSizes {
         if needed > self.replicated {
             let max = if is_replicated() { self.replicated } else { self.single };
             let bytes_left = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
-            // A streaming compressor declares its window before it knows how little there is.
-            let fills =
+            // A streaming compressor declares its window before it knows how small the input is.
+            let exceeds_bytes_left =
                 |_| matches!(scan_records(batch, bytes_left, drop), Err(BatchError::TooLarge(_)));
-            if window > bytes_left && Box::pin(decoder.run(fills, |_| false)).await {
+            if window > bytes_left && Box::pin(decoder.run(exceeds_bytes_left, |_| false)).await {
                 return Err(too_large(needed, max));
             }
         }
-        self.check_whole(batch)
+        self.check_not_dropped(batch)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds large responses beside the threads that serve clients, a few at a time.
 //!
-//! Invariant: a turn is held for one poll, never across a wait.
+//! Invariant: a *turn*, which is a permit to use a thread, is held for one poll, never across a
+//! wait.
 
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
@@ -10,12 +11,12 @@ use std::task::Poll;
 
 /// Limits the threads that build responses whose size grows with the cluster.
 #[derive(Debug)]
-pub(super) struct Builders {
+pub(super) struct ResponseBuilders {
     /// Turns are shared by kind of work, so that many requests of one kind leave turns for others.
     turns: Turns,
 }
 
-impl Builders {
+impl ResponseBuilders {
     pub(super) fn new(threads: usize) -> Self {
         Self { turns: Turns::new(threads, threads.div_ceil(2)) }
     }
@@ -50,7 +51,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_needs_a_turn_to_run_but_holds_none_while_it_waits() {
-        let builders = Builders::new(2);
+        let builders = ResponseBuilders::new(2);
         let (respond, response) = oneshot::channel::<u8>();
         let mut waiting = builders.drive("groups", response.boxed()).boxed();
         assert!(futures::poll!(&mut waiting).is_pending());

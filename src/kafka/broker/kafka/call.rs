@@ -2,7 +2,7 @@
 
 use super::access::Access;
 use super::outcome::ResponseFrame;
-use super::output::Deferred;
+use super::output::DeferredRecords;
 use super::produce_targets::Targets;
 use super::read_only::Referrals;
 use super::throttle::Quotas;
@@ -41,7 +41,7 @@ pub(crate) struct Call {
     pub(super) connection: Arc<late::Connection>,
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
     /// error to the application.
-    pub(super) can_repeat: bool,
+    pub(super) can_retry: bool,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -63,7 +63,7 @@ impl Call {
     /// The connection of a transactional request. A client that cannot prove that it is alive by
     /// repeating the request counts as alive, unless it has used a newer connection.
     pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
-        if !self.can_repeat {
+        if !self.can_retry {
             self.connection.confirm();
         }
         &self.connection
@@ -83,23 +83,23 @@ impl Call {
         self.response_in_parts::<R>(response, lease, Vec::new())
     }
 
-    /// As [`Self::response_with_lease`]. `rests` has what follows each of the response's fields of
-    /// records, in their order, or is empty.
+    /// As [`Self::response_with_lease`]. `remaining_parts` has what follows each of the response's
+    /// fields of records, in their order, or is empty.
     pub(super) fn response_in_parts<R: Request>(
         &self,
         response: &R::Response,
         lease: Option<Lease>,
-        rests: Vec<Vec<Part>>,
+        remaining_parts: Vec<Vec<Part>>,
     ) -> ResponseFrame {
         let mut writer = Writer::framed();
-        if !rests.is_empty() {
-            writer.defer(rests.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
+        if !remaining_parts.is_empty() {
+            writer.defer(remaining_parts.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
         }
         ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
         response.encode(&mut writer, self.version);
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
-        let deferred = Deferred::at(writer.deferred_positions(), rests);
+        let deferred = DeferredRecords::at(writer.deferred_positions(), remaining_parts);
         // Java 4.4 would keep a refused connection to its coordinator, and wait on it for ever.
         let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
         ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last }

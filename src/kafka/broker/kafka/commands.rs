@@ -38,10 +38,11 @@ pub(super) enum Rule {
 /// Whether the carrier's own handler runs too.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reply {
-    Alone,
-    Added,
+    CommandOnly,
+    WithCarrier,
 }
 
+/// The arguments of a command's handler.
 #[derive(Clone, Copy)]
 pub(super) struct Input<'a> {
     pub(super) broker: &'a Broker,
@@ -115,7 +116,7 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
         Rule::Observer if lacks(Operation::Describe) => Err((DENIED, DENIED.message().to_owned())),
         _ => (command.serve)(Input { broker, call, json, is_dry_run }).await,
     };
-    let mut response = match command.reply == Reply::Added && outcome.is_ok() {
+    let mut response = match command.reply == Reply::WithCarrier && outcome.is_ok() {
         true => handler(request).await,
         false => R::Response::default(),
     };
@@ -146,9 +147,9 @@ pub(super) async fn verify(Input { broker, json, .. }: Input<'_>) -> Outcome {
 }
 
 pub(super) async fn stop_check(Input { broker, json, .. }: Input<'_>) -> Outcome {
-    let question = serde_json::from_slice(json)
+    let request = serde_json::from_slice(json)
         .map_err(|error| (ErrorCode::InvalidRequest, format!("not a stop check: {error}")))?;
-    reply(&broker.context.metadata.stop_check(question).await)
+    reply(&broker.context.metadata.stop_check(request).await)
 }
 
 pub(super) async fn registry(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
@@ -167,23 +168,23 @@ pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome 
     let Ok(order) = serde_json::from_slice(json) else {
         return reply(&rebalance::Reply::not_understood());
     };
-    let done = broker.context.metadata.rebalance().order(order).await;
-    reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
+    let result = broker.context.metadata.rebalance().order(order).await;
+    reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
 pub(super) async fn move_vote(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let order = serde_json::from_slice(json)
         .map_err(|error| (ErrorCode::InvalidRequest, format!("not a move of a vote: {error}")))?;
-    let done = broker.context.metadata.handover().move_vote(order, is_dry_run).await;
-    reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
+    let result = broker.context.metadata.handover().move_vote(order, is_dry_run).await;
+    reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
 pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let order = serde_json::from_slice(json).map_err(|error| {
         (ErrorCode::InvalidRequest, format!("not a move of the controller: {error}"))
     })?;
-    let done = broker.context.metadata.handover().move_controller(order, is_dry_run).await;
-    reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
+    let result = broker.context.metadata.handover().move_controller(order, is_dry_run).await;
+    reply(&result.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
 pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {

@@ -109,17 +109,18 @@ pub(super) struct ConnectionOptions {
 }
 
 /// The memory that a connection holds besides its current request and response.
-struct Backlog {
+struct ConnectionMemory {
     responses: Budget,
     /// Whether the client has sent an oversized request, and so may hold the one permit for those.
     has_oversize: AtomicBool,
 }
 
-struct Queued {
+/// A handled request whose response waits to be written.
+struct QueuedResponse {
     outcome: QueuedOutcome,
     /// The request's memory, which stays reserved until its response is written.
     request: Leases,
-    /// The response's share of [`Backlog::responses`].
+    /// The response's share of [`ConnectionMemory::responses`].
     _response: Option<Lease>,
 }
 
@@ -130,29 +131,29 @@ enum QueuedOutcome {
 
 /// The handled requests, in the order in which their responses are written.
 struct Queue {
-    receiver: mpsc::Receiver<Queued>,
+    receiver: mpsc::Receiver<QueuedResponse>,
     /// The requests that still wait for their response. Only a pipe has this, since its responses
     /// may overtake each other.
-    waiting: Option<FuturesUnordered<BoxFuture<'static, Queued>>>,
+    waiting: Option<FuturesUnordered<BoxFuture<'static, QueuedResponse>>>,
 }
 
 impl Queue {
-    async fn next(&mut self) -> Option<Queued> {
+    async fn next(&mut self) -> Option<QueuedResponse> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    fn next_now(&mut self) -> Option<Queued> {
+    fn next_now(&mut self) -> Option<QueuedResponse> {
         match self.waiting {
             None => self.receiver.try_recv().ok(),
             Some(_) => self.next().now_or_never().flatten(),
         }
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Queued>> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<QueuedResponse>> {
         let Some(waiting) = &mut self.waiting else { return self.receiver.poll_recv(context) };
         while waiting.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX {
             match self.receiver.poll_recv(context) {
-                Poll::Ready(Some(queued @ Queued { outcome: QueuedOutcome::Later(_), .. })) => {
+                Poll::Ready(Some(queued @ QueuedResponse { outcome: QueuedOutcome::Later(_), .. })) => {
                     waiting.push(queued.resolved().boxed());
                 }
                 Poll::Pending | Poll::Ready(None) if !waiting.is_empty() => break,
@@ -168,11 +169,11 @@ impl Queue {
 struct WriteBuffer {
     output: Output,
     /// Each request, and the lease of its records.
-    in_flight: SmallVec<(Queued, Option<Lease>), 1>,
+    in_flight: SmallVec<(QueuedResponse, Option<Lease>), 1>,
 }
 
 impl WriteBuffer {
-    fn push(&mut self, response: ResponseFrame, request: Queued) {
+    fn push(&mut self, response: ResponseFrame, request: QueuedResponse) {
         self.output.push(response.chunks, response.deferred);
         self.in_flight.push((request, response.lease));
     }
@@ -205,7 +206,7 @@ pub(super) async fn run(
     let mut frames = FrameReader::new(read_half, budgets, options.frames);
     let (sender, receiver) = mpsc::channel(CONNECTION_REQUESTS_IN_FLIGHT_MAX);
 
-    let backlog = Backlog {
+    let backlog = ConnectionMemory {
         responses: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
@@ -236,8 +237,8 @@ pub(super) async fn run(
 async fn read_requests(
     frames: &mut FrameReader<impl AsyncRead + Unpin>,
     service: &impl Service,
-    sender: mpsc::Sender<Queued>,
-    backlog: &Backlog,
+    sender: mpsc::Sender<QueuedResponse>,
+    backlog: &ConnectionMemory,
     pools: &Pools,
     mut shutdown: Shutdown,
 ) -> Option<String> {
@@ -260,7 +261,7 @@ async fn read_requests(
             }
             match login_bytes_max {
                 None => frames.next().await,
-                Some(bytes_max) => Box::pin(frames.next_of_login(bytes_max)).await,
+                Some(bytes_max) => Box::pin(frames.next_login_frame(bytes_max)).await,
             }
         };
         let frame = tokio::select! {
@@ -294,8 +295,8 @@ async fn read_requests(
         let outcome = tokio::select! {
             biased;
             outcome = service.call(frame.bytes) => outcome,
-            () = async { Box::pin(pools.request_stagnation(is_oversize)).await }, if may_evict => return None,
-            () = frames.peer_gone(), if may_abandon => return Some("the client left while waiting".to_owned()),
+            () = async { Box::pin(pools.wait_for_request_stall(is_oversize)).await }, if may_evict => return None,
+            () = frames.wait_for_disconnect(), if may_abandon => return Some("the client left while waiting".to_owned()),
             () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
         drop(frame.admission);
@@ -317,7 +318,7 @@ async fn read_requests(
             }
             QueuedOutcome::Later(_) => None,
         };
-        let queued = Queued { outcome, request: frame.leases, _response: response };
+        let queued = QueuedResponse { outcome, request: frame.leases, _response: response };
         if sender.send(queued).await.is_err() {
             return Some("the writer ended".to_owned());
         }
@@ -332,35 +333,35 @@ async fn write_responses(
     mut socket: impl AsyncWrite + Unpin + Send,
     mut queue: Queue,
     options: &ConnectionOptions,
-    backlog: &Backlog,
+    backlog: &ConnectionMemory,
 ) -> io::Result<()> {
     let mut next = queue.next().await;
-    let mut outbox = WriteBuffer::default();
+    let mut write_buffer = WriteBuffer::default();
     while let Some(mut first) = next.take() {
-        outbox.push(first.take_response().await, first);
+        write_buffer.push(first.take_response().await, first);
         // Whatever is ready too goes out with the same write.
-        while outbox.in_flight.len() < WRITE_SLICES_MAX {
+        while write_buffer.in_flight.len() < WRITE_SLICES_MAX {
             let Some(mut queued) = queue.next_now() else { break };
             let Some(response) = queued.response_now() else {
                 next = Some(queued);
                 break;
             };
-            outbox.push(response, queued);
+            write_buffer.push(response, queued);
         }
-        let left = AtomicUsize::new(outbox.output.bytes());
-        let watch = options.pools.responses.watch(outbox.in_flight.iter().flat_map(|paid| &paid.1));
+        let left = AtomicUsize::new(write_buffer.output.bytes());
+        let watch = options.pools.responses.watch(write_buffer.in_flight.iter().flat_map(|entry| &entry.1));
         // No request is read while a large batch is written, so the connection holds no others.
         let holds_requests = !watch.has_large_batch()
-            || outbox.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
+            || write_buffer.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
         let eviction = async {
             Box::pin(eviction(&options.pools, &left, watch, holds_requests, backlog)).await
         };
         tokio::select! {
             biased;
-            written = outbox.output.write(&mut socket, &left, options.write_stall_max) => written?,
+            written = write_buffer.output.write(&mut socket, &left, options.write_stall_max) => written?,
             () = eviction => return Err(io::ErrorKind::OutOfMemory.into()),
         }
-        outbox.clear();
+        write_buffer.clear();
         if next.is_none() {
             next = queue.next().await;
         }
@@ -368,7 +369,7 @@ async fn write_responses(
     socket.shutdown().await
 }
 
-impl Queued {
+impl QueuedResponse {
     async fn resolved(mut self) -> Self {
         self.outcome = QueuedOutcome::ResponseFrame(self.take_response().await);
         self
@@ -399,7 +400,7 @@ async fn eviction(
     left: &AtomicUsize,
     mut watch: Watch<'_>,
     holds_requests: bool,
-    backlog: &Backlog,
+    backlog: &ConnectionMemory,
 ) {
     let responses = async {
         loop {
@@ -414,7 +415,7 @@ async fn eviction(
     let requests = async {
         // The oversized request may arrive while this write is stalled.
         let period = Duration::from_millis(2 * FRAME_STEP_MS_MAX);
-        while timeout(period, pools.request_stagnation(backlog.has_oversize.load(Relaxed)))
+        while timeout(period, pools.wait_for_request_stall(backlog.has_oversize.load(Relaxed)))
             .await
             .is_err()
         {}

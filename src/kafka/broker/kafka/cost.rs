@@ -3,7 +3,8 @@
 //! Each row of the API table says which of two ways bounds its response:
 //!
 //! - `estimated`: the request only reads, and its response grows with the stored state. It waits
-//!   for the estimated memory, and is then built in turns, beside the threads that serve clients.
+//!   for the estimated memory, and is then built on a builder thread, not on the threads that serve
+//!   clients.
 //! - `measured`: the request changes something, or may wait for other members or nodes, so it
 //!   reserves nothing. Its response is charged once it is encoded. If that fails, the connection
 //!   closes. One that is not much larger than its request, as that of a commit, is covered by the
@@ -15,13 +16,13 @@ use super::broker::Broker;
 use super::call::Call;
 use super::fair_budget::size_class;
 use super::outcome::{Outcome, ResponseFrame};
-use super::responses::{Exhausted, Reservation};
+use super::responses::{MemoryExhausted, Reservation};
 use crate::limits::CONTROL_REQUEST_WEIGHT;
 use crate::limits::memory::RESPONSE_BYTES_FREE;
 use futures::future::BoxFuture;
 use purlin_base::protocol::{ApiKey, Request};
 
-/// A larger request is estimated in a turn, because each of its names is looked up.
+/// A larger request is estimated on a builder thread, because each of its names is looked up.
 const INLINE_REQUEST_BYTES_MAX: usize = 4 * 1024;
 
 /// The bytes of a response for each byte of its request, whose names it repeats.
@@ -79,8 +80,8 @@ pub(super) fn measure(broker: &Broker, call: &Call, response: ResponseFrame) -> 
 /// Reserves memory for an encoded response until it is written.
 fn charge(broker: &Broker, reserved: Option<Reservation>, response: ResponseFrame) -> Outcome {
     let pools = &broker.hooks.pools;
-    match pools.responses.settle(reserved, response.bytes()) {
+    match pools.responses.lease_encoded(reserved, response.bytes()) {
         Ok(lease) => Outcome::ResponseFrame(ResponseFrame { lease, ..response }),
-        Err(Exhausted) => Outcome::Close(pools.refuse_response(response.bytes())),
+        Err(MemoryExhausted) => Outcome::Close(pools.refuse_response(response.bytes())),
     }
 }

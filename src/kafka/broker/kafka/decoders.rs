@@ -26,6 +26,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(CORES_MAX)
 }
 
+/// The node's two queues for decoding work, with a small and a large memory budget.
 #[derive(Debug)]
 pub(super) struct Decoders {
     small: DecoderPool,
@@ -72,7 +73,7 @@ impl Decoders {
     }
 }
 
-/// One owner's access to the turns.
+/// Runs one owner's decoding work, each piece under a turn.
 #[derive(Debug, Clone, Copy)]
 pub struct Decoder<'a> {
     pools: &'a Decoders,

@@ -22,7 +22,7 @@ use super::outcome::Outcome;
 use super::produce_targets::Targets;
 use super::read_only::{self, Referrals};
 use super::tap::TappedConnection;
-use super::throttle::{Mute, Quotas};
+use super::throttle::{MuteDeadline, Quotas};
 use super::{apis, handlers};
 use crate::delivery;
 use purlin_base::env::shutdown::Shutdown;
@@ -36,7 +36,7 @@ use purlin_storage::Cursors;
 
 /// A connection's latest login.
 #[derive(Debug)]
-struct Authenticated {
+struct AuthenticatedSession {
     session: Arc<Session>,
     restrictions: Option<Arc<Restrictions>>,
 }
@@ -56,8 +56,8 @@ pub(super) struct Requests {
     as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
-    authenticated: Mutex<Option<Authenticated>>,
-    mute: Arc<Mute>,
+    authenticated: Mutex<Option<AuthenticatedSession>>,
+    mute: Arc<MuteDeadline>,
     tap: Option<Box<dyn TappedConnection>>,
 }
 
@@ -96,7 +96,7 @@ impl Requests {
         let session =
             Arc::new(Session { principal, groups, ..Session::clone(&self.unauthenticated) });
         let restrictions = Restrictions::of(&self.broker.policy, &session, &self.broker.context);
-        *authenticated = Some(Authenticated { session, restrictions });
+        *authenticated = Some(AuthenticatedSession { session, restrictions });
     }
 }
 
@@ -141,9 +141,9 @@ impl Requests {
     /// Runs the handler of one frame. An error is the reason to close the connection.
     async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
         let frame_bytes = frame.len();
-        let (header, reader) = begin(frame).map_err(|error| format!("request header: {error}"))?;
+        let (header, reader) = decode_header(frame).map_err(|error| format!("request header: {error}"))?;
         let key = header.api_key;
-        let call = self.call_of(header, frame_bytes);
+        let call = self.build_call(header, frame_bytes);
         let api = served(key).ok_or_else(|| format!("API {key} is not served"))?;
         if !api.versions.contains(&call.version) {
             if key == ApiKey::ApiVersions {
@@ -192,17 +192,17 @@ impl Requests {
 
     /// Whether this request or an earlier one has a flexible version (KIP-482). librdkafka and Java
     /// begin each connection with one.
-    fn note_version(&self, header: &RequestHeader) -> bool {
+    fn record_flexible_version(&self, header: &RequestHeader) -> bool {
         let is_flexible = self.is_flexible.load(Relaxed)
             || served(header.api_key).is_some_and(|api| header.api_version >= api.flexible_from);
         self.is_flexible.store(is_flexible, Relaxed);
         is_flexible
     }
 
-    fn call_of(&self, header: RequestHeader, frame_bytes: usize) -> Call {
-        let can_repeat = self.note_version(&header);
+    fn build_call(&self, header: RequestHeader, frame_bytes: usize) -> Call {
+        let can_retry = self.record_flexible_version(&header);
         let (session, access, quotas) = match &*self.authenticated.lock() {
-            Some(Authenticated { session, restrictions }) => {
+            Some(AuthenticatedSession { session, restrictions }) => {
                 let image = self.broker.context.metadata.image();
                 let rules = image.state().access();
                 let client_id = header.client_id.as_ref();
@@ -224,7 +224,7 @@ impl Requests {
             cursors: (header.api_key == ApiKey::Fetch && self.tap.is_none())
                 .then(|| Arc::clone(self.cursors.get_or_init(Arc::default))),
             connection: Arc::clone(&self.connection),
-            can_repeat,
+            can_retry,
             session,
             access,
             quotas,
@@ -235,7 +235,7 @@ impl Requests {
 
 /// Decodes a frame's header. Only the reader refers to the frame afterwards, so once it is dropped,
 /// the log can write offsets into the batches without copying them.
-fn begin(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
+fn decode_header(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;
     let client_id = header.client_id.as_ref().map(Str::detach);
@@ -261,7 +261,7 @@ mod tests {
         let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
         let chunks = encode_request(&request, 13, 1, Some(&Str::from("a client")));
         let frame = Bytes::from(chunks.concat()).slice(4..);
-        let (header, mut reader) = begin(frame).expect("a header");
+        let (header, mut reader) = decode_header(frame).expect("a header");
         let mut request: ProduceRequest =
             decode_request(&mut reader, header.api_version).expect("ours");
         drop(reader);

@@ -19,7 +19,7 @@ use ahash::{HashMap, HashMapExt as _};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::fetch_watch::{Due, Watch};
+use super::fetch_watch::{DuePartitions, Watch};
 use purlin_base::env::rng;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use purlin_security::access::Principal;
@@ -55,7 +55,7 @@ pub(super) type PartitionKey = (TopicRef, PartitionIndex);
 pub(super) struct PartitionRequest {
     /// Where to read from.
     pub(super) fetch_offset: Offset,
-    /// Bytes of this partition at most.
+    /// The most bytes to return for this partition.
     pub(super) bytes_max: i32,
     /// The leader epoch that the client believes in, or none.
     pub(super) current_leader_epoch: LeaderEpoch,
@@ -63,7 +63,7 @@ pub(super) struct PartitionRequest {
     pub(super) last_fetched_epoch: LeaderEpoch,
 }
 
-/// What the response for one partition held, as far as sessions care.
+/// The parts of one partition's response that its session keeps track of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResponseSummary {
     /// High watermark in the response.
@@ -76,7 +76,7 @@ pub(super) struct ResponseSummary {
     pub(super) has_error: bool,
     /// Whether there is something else that the client must see: a diverging epoch or a
     /// preferred replica.
-    pub(super) has_news: bool,
+    pub(super) has_divergence_or_redirect: bool,
 }
 
 /// The session part of a fetch request.
@@ -112,29 +112,29 @@ pub(super) enum SessionError {
 
 /// A fetch that may go ahead.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct FetchPlan {
     /// What to fetch, in order. An incremental fetch starts empty; see [`SessionCache::select`].
     pub(super) wanted: Vec<(PartitionKey, PartitionRequest)>,
     /// The partitions of the fetch, selected or not.
     pub(super) partition_count: usize,
     pub(super) watch: Arc<Watch>,
-    kind: PlanKind,
+    kind: FetchPlanKind,
 }
 
-impl Plan {
-    fn whole(wanted: Vec<(PartitionKey, PartitionRequest)>, kind: PlanKind) -> Self {
-        let wanted = last_of_each(wanted);
+impl FetchPlan {
+    fn with_all_partitions(wanted: Vec<(PartitionKey, PartitionRequest)>, kind: FetchPlanKind) -> Self {
+        let wanted = deduplicate_keeping_last(wanted);
         Self { partition_count: wanted.len(), wanted, watch: Arc::default(), kind }
     }
 
     /// Whether a later request can continue this one.
     pub(super) fn has_session(&self) -> bool {
-        self.kind != PlanKind::Sessionless
+        self.kind != FetchPlanKind::Sessionless
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum PlanKind {
+enum FetchPlanKind {
     Sessionless,
     Full { principal: Principal, uses_topic_ids: bool },
     Incremental { id: i32, epoch: i32 },
@@ -174,36 +174,36 @@ struct Session {
     epoch: i32,
     created: Instant,
     last_used: Instant,
-    partitions: Ordered,
+    partitions: SessionPartitions,
     watch: Arc<Watch>,
 }
 
 /// Partitions in the order in which they are to be served: one that got data goes to the end.
 #[derive(Debug, Default)]
-struct Ordered {
+struct SessionPartitions {
     /// Each partition is stored with its rank, which counts up.
-    by_key: HashMap<PartitionKey, (u64, Cached)>,
+    by_key: HashMap<PartitionKey, (u64, CachedPartition)>,
     next_rank: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Cached {
+struct CachedPartition {
     wanted: PartitionRequest,
     /// The high watermark that the client was last sent. `NONE` forces a response.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
 
-impl Ordered {
+impl SessionPartitions {
     fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    fn get_mut(&mut self, key: &PartitionKey) -> Option<&mut Cached> {
+    fn get_mut(&mut self, key: &PartitionKey) -> Option<&mut CachedPartition> {
         self.by_key.get_mut(key).map(|(_, cached)| cached)
     }
 
-    fn push(&mut self, key: PartitionKey, cached: Cached) {
+    fn push(&mut self, key: PartitionKey, cached: CachedPartition) {
         self.by_key.insert(key, (self.next_rank, cached));
         self.next_rank += 1;
     }
@@ -212,38 +212,38 @@ impl Ordered {
         self.by_key.remove(key);
     }
 
-    /// As [`Cached::note`]. A partition with records is served last next time.
-    fn note(&mut self, key: &PartitionKey, seen: &ResponseSummary) -> bool {
+    /// As [`CachedPartition::record_response`]. A partition with records is served last next time.
+    fn record_response(&mut self, key: &PartitionKey, summary: &ResponseSummary) -> bool {
         let Some((rank, cached)) = self.by_key.get_mut(key) else { return true };
-        if seen.has_records {
+        if summary.has_records {
             *rank = self.next_rank;
             self.next_rank += 1;
         }
-        cached.note(seen)
+        cached.record_response(summary)
     }
 
     /// The due partitions, in serving order.
-    fn wanted(&self, due: &Due) -> Vec<(PartitionKey, PartitionRequest)> {
-        let mut found: SmallVec<_, 16> = match due {
-            Due::All => self.by_key.iter().collect(),
-            Due::Only(keys) => {
+    fn wanted(&self, due: &DuePartitions) -> Vec<(PartitionKey, PartitionRequest)> {
+        let mut due_entries: SmallVec<_, 16> = match due {
+            DuePartitions::All => self.by_key.iter().collect(),
+            DuePartitions::Only(keys) => {
                 keys.iter().filter_map(|key| self.by_key.get_key_value(key)).collect()
             }
         };
-        found.sort_unstable_by_key(|(_, (rank, _))| *rank);
-        found.iter().map(|&(key, (_, cached))| (key.clone(), cached.wanted)).collect()
+        due_entries.sort_unstable_by_key(|(_, (rank, _))| *rank);
+        due_entries.iter().map(|&(key, (_, cached))| (key.clone(), cached.wanted)).collect()
     }
 }
 
-impl Cached {
+impl CachedPartition {
     /// Records a response. Returns whether the client must be sent it.
-    fn note(&mut self, seen: &ResponseSummary) -> bool {
-        let changed = self.high_watermark != seen.high_watermark
-            || self.log_start_offset != seen.log_start_offset;
+    fn record_response(&mut self, summary: &ResponseSummary) -> bool {
+        let changed = self.high_watermark != summary.high_watermark
+            || self.log_start_offset != summary.log_start_offset;
         // After an error the next response counts as changed, so that the client sees the recovery.
-        self.high_watermark = if seen.has_error { Offset::NONE } else { seen.high_watermark };
-        self.log_start_offset = seen.log_start_offset;
-        changed || seen.has_records || seen.has_error || seen.has_news
+        self.high_watermark = if summary.has_error { Offset::NONE } else { summary.high_watermark };
+        self.log_start_offset = summary.log_start_offset;
+        changed || summary.has_records || summary.has_error || summary.has_divergence_or_redirect
     }
 }
 
@@ -269,75 +269,75 @@ impl SessionCache {
     }
 
     /// Begins a fetch: finds out what is to be fetched.
-    pub(super) fn begin(&self, request: SessionRequest) -> Result<Plan, SessionError> {
+    pub(super) fn begin(&self, request: SessionRequest) -> Result<FetchPlan, SessionError> {
         let mut inner = self.inner.lock();
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
-            let held = inner.sessions.get(&request.session_id);
-            if held.is_some_and(|held| held.principal == request.principal) {
+            let existing = inner.sessions.get(&request.session_id);
+            if existing.is_some_and(|existing| existing.principal == request.principal) {
                 inner.remove(request.session_id);
             }
             let kind = if request.session_epoch == FINAL_EPOCH {
-                PlanKind::Sessionless
+                FetchPlanKind::Sessionless
             } else {
-                PlanKind::Full {
+                FetchPlanKind::Full {
                     principal: request.principal,
                     uses_topic_ids: request.uses_topic_ids,
                 }
             };
-            return Ok(Plan::whole(request.wanted, kind));
+            return Ok(FetchPlan::with_all_partitions(request.wanted, kind));
         }
         inner.resume(request, self.partitions_max)
     }
 
     /// The due partitions of an incremental fetch. It is empty for other fetches, whose plan lists
     /// all.
-    pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, PartitionRequest)> {
-        let PlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
+    pub(super) fn select(&self, plan: &FetchPlan, due: &DuePartitions) -> Vec<(PartitionKey, PartitionRequest)> {
+        let FetchPlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
         self.inner
             .lock()
             .sessions
             .get(&id)
-            .map(|held| held.partitions.wanted(due))
+            .map(|existing| existing.partitions.wanted(due))
             .unwrap_or_default()
     }
 
     /// Ends a fetch: remembers what is answered, and leaves out what the client knows already.
     pub(super) fn finish<T>(
         &self,
-        plan: Plan,
+        plan: FetchPlan,
         mut responses: Vec<(PartitionKey, T)>,
-        seen: impl Fn(&T) -> ResponseSummary,
+        summary: impl Fn(&T) -> ResponseSummary,
     ) -> SessionResponse<T> {
         match plan.kind {
-            PlanKind::Sessionless => {
+            FetchPlanKind::Sessionless => {
                 SessionResponse { session_id: NO_SESSION, error: None, partitions: responses }
             }
-            PlanKind::Full { principal, uses_topic_ids } => {
+            FetchPlanKind::Full { principal, uses_topic_ids } => {
                 let wanted: HashMap<PartitionKey, PartitionRequest> =
                     plan.wanted.into_iter().collect();
-                let mut partitions = Ordered::default();
+                let mut partitions = SessionPartitions::default();
                 for (key, response) in &responses {
                     let Some(wanted) = wanted.get(key) else { continue };
-                    let mut cached = Cached {
+                    let mut cached = CachedPartition {
                         wanted: *wanted,
                         high_watermark: Offset::NONE,
                         log_start_offset: Offset::NONE,
                     };
-                    cached.note(&seen(response));
+                    cached.record_response(&summary(response));
                     partitions.push(key.clone(), cached);
                 }
                 let session_id = self.create(principal, uses_topic_ids, partitions, plan.watch);
                 SessionResponse { session_id, error: None, partitions: responses }
             }
-            PlanKind::Incremental { id, epoch } => {
+            FetchPlanKind::Incremental { id, epoch } => {
                 let mut inner = self.inner.lock();
-                let session = inner.sessions.get_mut(&id).filter(|held| held.epoch == epoch);
+                let session = inner.sessions.get_mut(&id).filter(|existing| existing.epoch == epoch);
                 let Some(session) = session else {
                     // The session was closed, or used by another request, in the meantime.
                     let error = Some(SessionError::Epoch);
                     return SessionResponse { session_id: id, error, partitions: Vec::new() };
                 };
-                responses.retain(|(key, response)| session.partitions.note(key, &seen(response)));
+                responses.retain(|(key, response)| session.partitions.record_response(key, &summary(response)));
                 SessionResponse { session_id: id, error: None, partitions: responses }
             }
         }
@@ -347,7 +347,7 @@ impl SessionCache {
         &self,
         principal: Principal,
         uses_topic_ids: bool,
-        partitions: Ordered,
+        partitions: SessionPartitions,
         watch: Arc<Watch>,
     ) -> i32 {
         let mut inner = self.inner.lock();
@@ -392,9 +392,9 @@ impl Inner {
         &mut self,
         request: SessionRequest,
         partitions_max: usize,
-    ) -> Result<Plan, SessionError> {
+    ) -> Result<FetchPlan, SessionError> {
         let id = request.session_id;
-        let session = self.sessions.get_mut(&id).filter(|held| held.principal == request.principal);
+        let session = self.sessions.get_mut(&id).filter(|existing| existing.principal == request.principal);
         let session = session.ok_or(SessionError::NotFound)?;
         if session.epoch != request.session_epoch {
             return Err(SessionError::Epoch);
@@ -409,7 +409,7 @@ impl Inner {
                 Some(cached) => cached.wanted = *wanted,
                 None => session.partitions.push(
                     key.clone(),
-                    Cached {
+                    CachedPartition {
                         wanted: *wanted,
                         high_watermark: Offset::NONE,
                         log_start_offset: Offset::NONE,
@@ -425,19 +425,19 @@ impl Inner {
         let watch = Arc::clone(&session.watch);
         session.epoch = next_epoch(session.epoch);
         session.last_used = Instant::now();
-        let kind = PlanKind::Incremental { id, epoch: session.epoch };
+        let kind = FetchPlanKind::Incremental { id, epoch: session.epoch };
         self.partitions = self.partitions - before + after;
         if after == 0 {
             // Nothing is left to fetch: the session is over.
             self.remove(id);
-            return Ok(Plan::whole(request.wanted, PlanKind::Sessionless));
+            return Ok(FetchPlan::with_all_partitions(request.wanted, FetchPlanKind::Sessionless));
         }
         if self.partitions > partitions_max {
             // The session exceeds the bound, so the client has to start again with a full fetch.
             self.remove(id);
             return Err(SessionError::NotFound);
         }
-        Ok(Plan { wanted: Vec::new(), partition_count: after, watch, kind })
+        Ok(FetchPlan { wanted: Vec::new(), partition_count: after, watch, kind })
     }
 
     /// Evicts a session to free capacity for one of `size` partitions: an idle one, or else an old
@@ -464,7 +464,7 @@ impl Inner {
 }
 
 /// Removes duplicates. If a client names a partition twice, its last entry counts.
-fn last_of_each(
+fn deduplicate_keeping_last(
     wanted: Vec<(PartitionKey, PartitionRequest)>,
 ) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut indexes: HashMap<PartitionKey, usize> = HashMap::with_capacity(wanted.len());

@@ -34,7 +34,7 @@ pub(super) struct FetchInputs {
 
 /// The partitions to read next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum DuePartitions {
     All,
     Only(Vec<PartitionKey>),
 }
@@ -46,7 +46,7 @@ pub(super) struct Watch {
     guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
     /// The names that topic ids had when the client added them. They outlive a deletion.
     names: Mutex<HashMap<PartitionKey, TopicName>>,
-    /// The basis and time of the last read of all partitions.
+    /// The inputs and time of the last read of all partitions.
     scan: Mutex<Option<(FetchInputs, Instant)>>,
 }
 
@@ -59,10 +59,10 @@ struct Changes {
 impl Changes {
     fn take(&self) -> Vec<PartitionKey> {
         let mut keys = self.keys.lock();
-        let taken = keys.drain().collect();
+        let changed_keys = keys.drain().collect();
         // Draining takes time in proportion to the capacity, so keep that small.
         keys.shrink_to(limits::CONNECTION_ROWS_KEPT);
-        taken
+        changed_keys
     }
 }
 
@@ -86,18 +86,18 @@ impl std::task::Wake for Changes {
 }
 
 impl Watch {
-    /// Takes the changed partitions. Without a basis, every partition is due.
-    pub(super) fn take_due(&self, basis: Option<FetchInputs>) -> Due {
+    /// Takes the changed partitions. Without `inputs`, every partition is due.
+    pub(super) fn take_due(&self, inputs: Option<FetchInputs>) -> DuePartitions {
         let changed = self.changes.take();
         let age_max = Duration::from_millis(FETCH_SCAN_MS_MAX);
         let mut scan = self.scan.lock();
-        match (&*scan, &basis) {
-            (Some((known, at)), Some(basis)) if known == basis && at.elapsed() < age_max => {
-                Due::Only(changed)
+        match (&*scan, &inputs) {
+            (Some((known, at)), Some(inputs)) if known == inputs && at.elapsed() < age_max => {
+                DuePartitions::Only(changed)
             }
             _ => {
-                *scan = basis.map(|basis| (basis, Instant::now()));
-                Due::All
+                *scan = inputs.map(|inputs| (inputs, Instant::now()));
+                DuePartitions::All
             }
         }
     }
@@ -107,16 +107,16 @@ impl Watch {
         self.changes.keys.lock().insert(key.clone());
     }
 
-    /// Marks the partition at its first change after `seen`. If it has too many watchers, this
-    /// marks it at once and returns false: the caller must poll.
+    /// Marks the partition at its first change after `seen_changes`. If it has too many watchers,
+    /// this marks it at once and returns false: the caller must poll.
     pub(super) fn watch(
         &self,
         key: &PartitionKey,
         partition: &Partition,
-        seen: ChangeCount,
+        seen_changes: ChangeCount,
     ) -> bool {
         let entry = Entry { key: key.clone(), changes: Arc::clone(&self.changes) };
-        let Some(guard) = partition.changes.watch_once(seen, Box::new(entry)) else {
+        let Some(guard) = partition.changes.watch_once(seen_changes, Box::new(entry)) else {
             self.mark(key);
             return false;
         };
@@ -124,7 +124,7 @@ impl Watch {
         true
     }
 
-    pub(super) fn note_name(&self, key: PartitionKey, name: &TopicName) {
+    pub(super) fn record_topic_name(&self, key: PartitionKey, name: &TopicName) {
         self.names.lock().entry(key).or_insert_with(|| name.clone());
     }
 
@@ -151,7 +151,7 @@ mod tests {
     use crate::kafka::fetch_session::TopicRef;
     use purlin_base::types::PartitionIndex;
 
-    fn basis(applied_count: u64) -> Option<FetchInputs> {
+    fn inputs(applied_count: u64) -> Option<FetchInputs> {
         let isolation = Isolation::ReadUncommitted;
         Some(FetchInputs { applied_count, version: 12, isolation, rack: "".into() })
     }
@@ -160,20 +160,20 @@ mod tests {
     async fn only_marked_partitions_are_due_while_the_basis_holds() {
         let key = (TopicRef::Name(Arc::from("t")), PartitionIndex(3));
         let watch = Watch::default();
-        let nothing = Due::Only(Vec::new());
-        assert_eq!(watch.take_due(basis(1)), Due::All);
+        let nothing = DuePartitions::Only(Vec::new());
+        assert_eq!(watch.take_due(inputs(1)), DuePartitions::All);
         watch.mark(&key);
-        assert_eq!(watch.take_due(basis(1)), Due::Only(vec![key.clone()]));
+        assert_eq!(watch.take_due(inputs(1)), DuePartitions::Only(vec![key.clone()]));
         watch.mark(&key);
         watch.forget(&key);
-        assert_eq!(watch.take_due(basis(1)), nothing);
+        assert_eq!(watch.take_due(inputs(1)), nothing);
 
-        assert_eq!(watch.take_due(basis(2)), Due::All, "the metadata changed");
-        assert_eq!(watch.take_due(None), Due::All, "read-only mode began");
-        assert_eq!(watch.take_due(basis(2)), Due::All, "read-only mode ended");
-        assert_eq!(watch.take_due(basis(2)), nothing);
+        assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "the metadata changed");
+        assert_eq!(watch.take_due(None), DuePartitions::All, "read-only mode began");
+        assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "read-only mode ended");
+        assert_eq!(watch.take_due(inputs(2)), nothing);
         tokio::time::advance(Duration::from_millis(crate::kafka::fetch_watch::FETCH_SCAN_MS_MAX))
             .await;
-        assert_eq!(watch.take_due(basis(2)), Due::All, "the last full read is too old");
+        assert_eq!(watch.take_due(inputs(2)), DuePartitions::All, "the last full read is too old");
     }
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The shortest time between two offers of a follower, for one partition on one connection.
-const OFFER_EVERY: Duration = Duration::from_secs(30);
+const OFFER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// When one connection was last sent to another replica of each partition. Bounded by the cluster's
 /// partitions.
 #[derive(Debug, Default)]
-pub(super) struct Offers(Mutex<HashMap<PartitionKey, Instant>>);
+pub(super) struct FollowerOffers(Mutex<HashMap<PartitionKey, Instant>>);
 
-impl Offers {
+impl FollowerOffers {
     pub(super) fn is_due(&self, key: &PartitionKey, now: Instant) -> bool {
-        self.0.lock().get(key).is_none_or(|made| now >= *made + OFFER_EVERY)
+        self.0.lock().get(key).is_none_or(|offered_at| now >= *offered_at + OFFER_INTERVAL)
     }
 
     pub(super) fn note(&self, key: &PartitionKey, now: Instant) {
@@ -24,7 +24,7 @@ impl Offers {
         // Expired offers are removed only before the table grows, which costs constant time on
         // average.
         if offers.len() == offers.capacity() {
-            offers.retain(|_, made| now < *made + OFFER_EVERY);
+            offers.retain(|_, offered_at| now < *offered_at + OFFER_INTERVAL);
         }
         offers.insert(key.clone(), now);
     }
@@ -39,13 +39,13 @@ mod tests {
     #[test]
     fn an_offer_is_repeated_only_after_a_while_and_then_forgotten() {
         let key = |index| (TopicRef::Name("t".into()), PartitionIndex(index));
-        let offers = Offers::default();
+        let offers = FollowerOffers::default();
         let began = Instant::now();
         offers.note(&key(0), began);
-        assert!(!offers.is_due(&key(0), began + OFFER_EVERY / 2));
+        assert!(!offers.is_due(&key(0), began + OFFER_INTERVAL / 2));
         assert!(offers.is_due(&key(1), began));
-        assert!(offers.is_due(&key(0), began + OFFER_EVERY));
-        (1..100).for_each(|index| offers.note(&key(index), began + OFFER_EVERY));
+        assert!(offers.is_due(&key(0), began + OFFER_INTERVAL));
+        (1..100).for_each(|index| offers.note(&key(index), began + OFFER_INTERVAL));
         assert_eq!(offers.0.lock().len(), 99);
     }
 }

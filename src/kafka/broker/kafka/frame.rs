@@ -5,7 +5,8 @@
 //!   budgeted as it arrives (`request_admission`).
 //! - A large frame has its own buffer, so that its batches can be given their offsets and be cached
 //!   without a copy.
-//! - This module parses no more of a frame than its API key, and leaves the rest to `skim`.
+//! - This module parses no more of a frame than its API key, and leaves the rest to
+//!   `oversized_batches`.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,7 +19,7 @@ use futures::future::OptionFuture;
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
-use super::batch_size::BatchSizes;
+use super::batch_size::BatchSizeLimits;
 use super::request_admission::{PartialRequest, RequestAdmission};
 use super::{apis, skim};
 use crate::limits;
@@ -37,7 +38,7 @@ const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 const READ_BYTES_MIN: usize = 4096;
 /// A large frame reserves nothing until this fraction of it (at most a small frame's size) has
 /// arrived, so that a length prefix alone cannot take memory.
-const PROOF_DIVISOR: usize = 32;
+const UNRESERVED_FRACTION_DIVISOR: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
 /// Why no further frame comes.
@@ -61,9 +62,9 @@ pub(super) enum FrameError {
     /// The length is negative or larger than allowed.
     #[error("the request claims a length of {length} bytes; at most {max} are allowed")]
     Length {
-        /// What the frame says.
+        /// The length that the frame claims.
         length: i32,
-        /// What is allowed.
+        /// The largest allowed length.
         max: usize,
     },
     /// The length is the start of a TLS handshake.
@@ -89,14 +90,14 @@ pub(super) struct Frame {
     pub(super) admission: Option<Lease>,
 }
 
-/// What a reader must not exceed.
+/// The memory budgets within which frames are read.
 #[derive(Debug, Clone)]
 pub(super) struct FrameBudgets {
     /// The request budget that all connections of the node share.
     pub(super) node: Budget,
     /// The part of it that incomplete frames may take.
     pub(super) request_admission: RequestAdmission,
-    pub(super) batch_sizes: BatchSizes,
+    pub(super) batch_sizes: BatchSizeLimits,
     /// The request budget of this connection alone.
     pub(super) connection: Budget,
     /// Whether the connection writes its responses in the order of their requests.
@@ -120,7 +121,7 @@ impl FrameBudgets {
 /// How large frames may be, and how slow.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FrameOptions {
-    /// Bytes of one frame.
+    /// The largest allowed frame, in bytes.
     pub(super) bytes_max: usize,
     /// Time without a request after which the connection is given up.
     pub(super) idle_max: Duration,
@@ -186,7 +187,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.buffer.advance(LENGTH_BYTES);
         let is_free = length <= limits::FRAME_BYTES_FREE;
         let first =
-            if is_free { length } else { (length / PROOF_DIVISOR).min(limits::FRAME_BYTES_FREE) };
+            if is_free { length } else { (length / UNRESERVED_FRACTION_DIVISOR).min(limits::FRAME_BYTES_FREE) };
         self.fill(first, stalled_at).await?;
 
         let admission = match api {
@@ -209,14 +210,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             };
             (bytes, node, None)
         } else {
-            self.large(length, weight, admission.is_some()).await?
+            self.read_large_frame(length, weight, admission.is_some()).await?
         };
         Ok(Frame { bytes: bytes.freeze(), leases: (connection, node, oversize), admission })
     }
 
     /// The next frame of a client that has not logged in. It may be a bare SASL message, and takes
     /// nothing from the budgets. The caller bounds the time.
-    pub(super) async fn next_of_login(&mut self, bytes_max: usize) -> Result<Frame, FrameError> {
+    pub(super) async fn next_login_frame(&mut self, bytes_max: usize) -> Result<Frame, FrameError> {
         while self.buffer.len() < LENGTH_BYTES {
             if let Err(error) = self.read(READ_BYTES_MIN).await {
                 return Err(if self.buffer.is_empty() { FrameError::Closed } else { error });
@@ -234,33 +235,34 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads the rest of a large frame into a buffer of its own, and reserves memory step by step.
-    async fn large(
+    async fn read_large_frame(
         &mut self,
         length: usize,
         weight: usize,
         is_estimated: bool,
     ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
         let FrameBudgets { node, request_admission, batch_sizes, .. } = &self.budgets;
-        let announced = Mutant::BudgetByAnnouncedLength.is_active();
-        let mut lease = node.take(if announced { length * weight } else { 0 }).await;
+        let budgets_announced_length = Mutant::BudgetByAnnouncedLength.is_active();
+        let mut lease = node.take(if budgets_announced_length { length * weight } else { 0 }).await;
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max
             + Duration::from_secs((length / FRAME_BYTES_PER_SECOND_MIN) as u64);
         let mut frame = BytesMut::new();
-        let mut arrival = PartialRequest::default();
-        // `unwanted` counts the next unread bytes that belong to an oversized, discarded batch.
+        let mut partial_request = PartialRequest::default();
+        // `discard_bytes` counts the next unread bytes that belong to an oversized, discarded
+        // batch.
         let mut unread = length;
-        let mut unwanted = 0;
+        let mut discard_bytes = 0;
         while unread > 0 {
-            let step = FRAME_STEP_BYTES.min(if unwanted > 0 { unwanted } else { unread });
-            if unwanted == 0 && request_admission.admit(&mut arrival, step * weight).await {
+            let step = FRAME_STEP_BYTES.min(if discard_bytes > 0 { discard_bytes } else { unread });
+            if discard_bytes == 0 && request_admission.admit(&mut partial_request, step * weight).await {
                 lease.merge(node.take(step * weight).await);
             }
             let end = frame.len() + step;
             if end > frame.capacity() {
                 // Capacity that is not written yet takes address space, but no memory.
-                let proven = end.max(self.last_large);
-                let capacity = (4 * proven).max(FRAME_CAPACITY_BYTES_MIN);
+                let expected_bytes = end.max(self.last_large);
+                let capacity = (4 * expected_bytes).max(FRAME_CAPACITY_BYTES_MIN);
                 // A late copy would nearly double the frame's memory.
                 let capacity = if 4 * capacity > length { length } else { capacity };
                 let received = std::mem::replace(&mut frame, BytesMut::with_capacity(capacity));
@@ -269,7 +271,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             frame.put((&mut self.buffer).take(step));
             let deadline = Instant::now() + time_left;
             let mut eviction =
-                pin!(request_admission.eviction(arrival.oversize.is_some(), is_estimated));
+                pin!(request_admission.eviction(partial_request.oversize.is_some(), is_estimated));
             while frame.len() < end {
                 let missing = end - frame.len();
                 let until = deadline.min(Instant::now() + self.options.stall_max);
@@ -283,11 +285,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             time_left = deadline.saturating_duration_since(Instant::now());
             unread -= step;
-            if unwanted > 0 {
+            if discard_bytes > 0 {
                 frame.truncate(end - step);
-                unwanted -= step;
+                discard_bytes -= step;
             } else {
-                unwanted = skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
+                discard_bytes = skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {
@@ -296,11 +298,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             frame = BytesMut::from(&frame[..]);
         }
         self.last_large = length;
-        Ok((frame, lease, arrival.oversize))
+        Ok((frame, lease, partial_request.oversize))
     }
 
     /// Waits until the peer is gone, reading ahead a little meanwhile.
-    pub(super) async fn peer_gone(&mut self) {
+    pub(super) async fn wait_for_disconnect(&mut self) {
         while self.buffer.len() < limits::FRAME_BYTES_FREE {
             if self.read(READ_BYTES_MIN).await.is_err() {
                 return;

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use purlin_admin_api::audit;
 use purlin_admin_api::health::Report;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionId};
 use purlin_security::access::Session;
 use std::fmt;
 use std::net::Shutdown;
@@ -34,7 +34,7 @@ pub struct Hooks {
 }
 
 /// A partition, and an offset that was committed for it.
-pub type CommittedAt = ((TopicId, PartitionIndex), Offset);
+pub type CommittedAt = (PartitionId, Offset);
 
 /// The source of the node's health report, and of what is measured on demand.
 pub trait Reporter: fmt::Debug + Send + Sync {
@@ -83,7 +83,7 @@ impl ClientSockets {
         Arc::strong_count(&self.producers) > 1
     }
 
-    /// Closes the connections that two consecutive sweeps with `evict` have seen. A passing
+    /// Closes the connections that two consecutive sweeps with `evict` have seen. A transient
     /// condition closes nothing, and short requests such as health checks still finish.
     pub fn sweep(&self, evict: bool) {
         for client in self.clients.lock().iter_mut() {

@@ -160,7 +160,8 @@ pub(super) async fn accept_all<F, S>(
         let caps = caps(peer.ip());
         let descriptors = descriptors();
         let Some(counted) = counts.admit(peer, caps, descriptors) else {
-            // Once per run of refusals: an attacker must not fill the log.
+            // Only the first of consecutive refusals is logged, so that an attacker cannot fill the
+            // log.
             if !refusal_reported.swap(true, Ordering::Relaxed) {
                 purlin_base::warn!(%peer, ?caps, descriptors, "connection refused: too many are open");
             }

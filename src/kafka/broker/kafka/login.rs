@@ -51,7 +51,7 @@ pub struct Sasl {
 
 /// What the connections of all listeners share.
 #[derive(Debug)]
-pub(super) struct Port {
+pub(super) struct PortState {
     pub(super) guesses: Guesses,
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
@@ -61,7 +61,7 @@ pub(super) struct Port {
     shutdown: Shutdown,
 }
 
-impl Port {
+impl PortState {
     pub(super) fn new(options: ConnectionOptions, shutdown: Shutdown) -> Self {
         Self {
             guesses: Guesses::new(LOGIN_REFUSALS_DELAYED_MAX),
@@ -86,9 +86,9 @@ impl Port {
         }
         let needs_login = listener.tls.is_some() || listener.sasl.is_some();
         let pending = needs_login.then(|| self.pending.add(peer.ip()));
-        let eviction = pending.as_ref().map(|pending| Box::pin(overdue(pending.eviction())));
+        let eviction = pending.as_ref().map(|pending| Box::pin(login_deadline(pending.eviction())));
         let late_eviction = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
-        let mut overdue = pin!(async {
+        let mut login_deadline = pin!(async {
             match eviction {
                 Some(eviction) => eviction.await,
                 None => std::future::pending().await,
@@ -104,7 +104,7 @@ impl Port {
                 let mut shutdown = self.shutdown.clone();
                 let accepted = tokio::select! {
                     accepted = Box::pin(handshake(tls, socket, listener.sasl.is_none())) => accepted,
-                    why = &mut overdue => return give_up(why),
+                    why = &mut login_deadline => return give_up(why),
                     () = shutdown.wait() => return,
                 };
                 match accepted {
@@ -132,7 +132,7 @@ impl Port {
         let pending = pending.filter(|_| listener.sasl.is_some());
         let gate = LoginGate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
         let expiry = async {
-            let why = overdue.await;
+            let why = login_deadline.await;
             // A delayed refusal may take longer than a login, but can still be evicted.
             match late_eviction.filter(|_| !gate.penalty().is_zero()) {
                 Some(eviction) => {
@@ -156,7 +156,7 @@ impl Port {
 }
 
 /// Resolves if a connection must close before it has logged in, with a metric label and the cause.
-async fn overdue(eviction: impl Future<Output = bool>) -> (&'static str, &'static str) {
+async fn login_deadline(eviction: impl Future<Output = bool>) -> (&'static str, &'static str) {
     match tokio::time::timeout(Duration::from_millis(LOGIN_MS_MAX), eviction).await {
         Ok(false) => std::future::pending().await,
         Ok(true) => ("evicted", "too many connections have not logged in"),
@@ -164,14 +164,15 @@ async fn overdue(eviction: impl Future<Output = bool>) -> (&'static str, &'stati
     }
 }
 
-/// Does the TLS handshake. With `identifies`, the client's certificate gives the principal.
+/// Does the TLS handshake. With `uses_certificate_principal`, the client's certificate gives the
+/// principal.
 async fn handshake(
     tls: &Tls,
     socket: TcpStream,
-    identifies: bool,
+    uses_certificate_principal: bool,
 ) -> Result<(Stream, Principal), Failure> {
     let stream = Stream::accept(socket, tls.acceptor.config()).await?;
-    let Some(leaf) = stream.peer_certificates().first().filter(|_| identifies) else {
+    let Some(leaf) = stream.peer_certificates().first().filter(|_| uses_certificate_principal) else {
         return Ok((stream, Principal::anonymous()));
     };
     let subject = tls::subject(leaf).unwrap_or_default();

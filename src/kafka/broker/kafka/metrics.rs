@@ -11,11 +11,11 @@ pub struct Metrics {
     pub connections_refused: AtomicU64,
     /// Requests handled.
     pub requests: AtomicU64,
-    /// Connections closed because a request made no sense.
+    /// Connections closed because a request could not be served.
     pub requests_rejected: AtomicU64,
-    /// Bytes of record batches taken in.
+    /// Bytes of record batches that were produced.
     pub produce_bytes: AtomicU64,
-    /// Bytes of record batches handed out.
+    /// Bytes of record batches that were fetched.
     pub fetch_bytes: AtomicU64,
     /// Fetch sessions that are remembered now.
     pub fetch_sessions: AtomicU64,

@@ -120,11 +120,11 @@ async fn serve_unboxed(
     listeners: Vec<(TcpListener, Listener)>,
     shutdown: Shutdown,
 ) {
-    let of_caps = context.clone();
+    let caps_context = context.clone();
     let caps = move |address| {
-        let image = of_caps.metadata.image();
-        let statics = of_caps.statics();
-        let configs = image.config_layers(None, of_caps.node_id, &statics);
+        let image = caps_context.metadata.image();
+        let statics = caps_context.statics();
+        let configs = image.config_layers(None, caps_context.node_id, &statics);
         listener::ConnectionCaps {
             total: configs.connection_limits().0,
             per_address: configs.connection_limit_of(address),
@@ -148,7 +148,7 @@ async fn serve_unboxed(
     }
     let broker = Arc::new(Broker::new(context, hooks));
     let delegated = delegated_server::serve(&broker, options.clone(), shutdown.clone());
-    let port = Arc::new(login::Port::new(options, shutdown.clone()));
+    let port = Arc::new(login::PortState::new(options, shutdown.clone()));
     let (sockets, listeners): (Vec<_>, Vec<_>) =
         listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();
     let accepting = listener::accept_all(

@@ -1,6 +1,6 @@
 //! What a handler returns to its connection: an encoded response, a later one, or none.
 
-use super::output::Deferred;
+use super::output::DeferredRecords;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use purlin_base::env::budget::Lease;
@@ -12,7 +12,7 @@ pub(super) struct ResponseFrame {
     /// The encoded pieces, in order. Record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
     /// The records that go between the chunks.
-    pub(super) deferred: Vec<Deferred>,
+    pub(super) deferred: Vec<DeferredRecords>,
     /// The memory reserved for a large response, which is held until the response is written.
     pub(super) lease: Option<Lease>,
     /// Whether the connection closes after this response.

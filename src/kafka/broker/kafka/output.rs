@@ -28,20 +28,21 @@ const SHARING_MAX: Duration = Duration::from_secs(1);
 
 /// Records that a response's lengths count, but that are not among its chunks.
 #[derive(Debug)]
-pub(super) struct Deferred {
+pub(super) struct DeferredRecords {
     /// The number of chunks that come before them.
     position: usize,
     pub(super) parts: Vec<Part>,
 }
 
-impl Deferred {
-    /// Pairs each non-empty entry of `rests` with the next of `positions`.
-    pub(super) fn at(positions: &[usize], rests: Vec<Vec<Part>>) -> Vec<Self> {
-        let rests = rests.into_iter().filter(|parts| !parts.is_empty());
-        positions.iter().zip(rests).map(|(&position, parts)| Self { position, parts }).collect()
+impl DeferredRecords {
+    /// Pairs each non-empty entry of `remaining_parts` with the next of `positions`.
+    pub(super) fn at(positions: &[usize], remaining_parts: Vec<Vec<Part>>) -> Vec<Self> {
+        let remaining_parts = remaining_parts.into_iter().filter(|parts| !parts.is_empty());
+        positions.iter().zip(remaining_parts).map(|(&position, parts)| Self { position, parts }).collect()
     }
 }
 
+/// The bytes that a connection has yet to write.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     /// What can be written at once.
@@ -53,10 +54,10 @@ pub(super) struct Output {
 
 impl Output {
     /// Adds a response.
-    pub(super) fn push(&mut self, chunks: Vec<Bytes>, deferred: Vec<Deferred>) {
+    pub(super) fn push(&mut self, chunks: Vec<Bytes>, deferred: Vec<DeferredRecords>) {
         let mut chunks = chunks.into_iter();
         let mut pushed = 0;
-        for Deferred { position, parts } in deferred {
+        for DeferredRecords { position, parts } in deferred {
             for chunk in chunks.by_ref().take(position - pushed) {
                 self.push_part(Part::Memory(chunk));
             }
@@ -175,7 +176,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_gets_shared_batches_in_order_and_does_not_keep_them() {
         let batch = Bytes::from(b"batch".to_vec());
-        let shared = |position| Deferred { position, parts: vec![Part::Memory(batch.clone())] };
+        let shared = |position| DeferredRecords { position, parts: vec![Part::Memory(batch.clone())] };
         let mut output = Output::default();
         let chunks = ["<", "a", "b", ">"].map(Bytes::from).to_vec();
         output.push(chunks, vec![shared(2), shared(3)]);

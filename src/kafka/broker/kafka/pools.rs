@@ -1,7 +1,7 @@
 //! The memory that all clients of a node share.
 
-use super::batch_size::BatchSizes;
-use super::builders::Builders;
+use super::batch_size::BatchSizeLimits;
+use super::builders::ResponseBuilders;
 use super::decoders::{Decoders, builder_threads};
 use super::request_admission::RequestAdmission;
 use super::responses::Responses;
@@ -24,10 +24,10 @@ pub struct Pools {
     pub(super) request_admission: RequestAdmission,
     /// The memory for responses on their way out.
     pub(super) responses: Responses,
-    pub(super) builders: Builders,
+    pub(super) builders: ResponseBuilders,
     /// The most topics, partitions and other small items that one request may name.
     pub(super) items_max: usize,
-    pub(super) batch_sizes: BatchSizes,
+    pub(super) batch_sizes: BatchSizeLimits,
     pub(super) decoders: Decoders,
     /// Limits searches by timestamp in local partitions, which decompress on a blocking thread.
     pub(super) local_lookups: Turns,
@@ -43,7 +43,8 @@ impl Default for Pools {
 }
 
 impl Pools {
-    /// The turns of `owner` at work that takes much memory or time, such as validation.
+    /// The handle through which `owner` runs work that takes much memory or time, such as
+    /// validation.
     pub fn decoder<'a>(&'a self, owner: &'a str) -> super::Decoder<'a> {
         self.decoders.of(owner)
     }
@@ -53,10 +54,10 @@ impl Pools {
             requests: Budget::new(budget.share(Pool::REQUESTS)),
             request_admission: RequestAdmission::within(budget.share(Pool::REQUESTS)),
             responses: Responses::new(budget.share(Pool::RESPONSES)),
-            builders: Builders::new(builder_threads()),
+            builders: ResponseBuilders::new(builder_threads()),
             items_max: usize::try_from(budget.bytes() / BUDGET_BYTES_PER_ITEM)
                 .unwrap_or(usize::MAX),
-            batch_sizes: BatchSizes::within(budget),
+            batch_sizes: BatchSizeLimits::within(budget),
             decoders: Decoders::new(budget.share(Pool::DECODING)),
             local_lookups: Turns::new(8, 2),
             tiered_lookups: Turns::new(2 * LOOKUPS_MAX, LOOKUPS_MAX),
@@ -79,7 +80,7 @@ impl Pools {
     }
 
     /// Resolves once requests wait for memory that nobody gives back.
-    pub(super) async fn request_stagnation(&self, is_oversize: bool) {
+    pub(super) async fn wait_for_request_stall(&self, is_oversize: bool) {
         self.request_admission.stagnation(&self.requests, is_oversize).await;
     }
 

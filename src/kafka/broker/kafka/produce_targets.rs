@@ -110,7 +110,7 @@ impl Target {
         index: PartitionIndex,
     ) -> Result<Arc<Partition>, ProduceFailure> {
         let partition =
-            topics::hosted_by_id(&broker.context, self.id, self.partition_count, index)?;
+            topics::local_replica_by_id(&broker.context, self.id, self.partition_count, index)?;
         self.refusal.clone().map_or(Ok(()), Err)?;
         read_only::check_write(broker, call, image, partition.topic_partition())?;
         Ok(partition)

@@ -37,7 +37,7 @@ impl ProducerIds {
             return Ok(id);
         }
         let _turn = self.refill.acquire().await.expect("invariant: never closed");
-        // Whoever had the turn before may have brought a block.
+        // The previous holder of the permit may have allocated a block.
         if let Some(id) = self.take() {
             return Ok(id);
         }

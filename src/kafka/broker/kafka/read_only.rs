@@ -12,7 +12,7 @@
 use super::broker::Broker;
 use super::call::Call;
 use super::context::Context;
-use super::follower_offers::Offers;
+use super::follower_offers::FollowerOffers;
 use super::view::{NodeAddress, View};
 use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, SETTLE_MS_MAX};
 use purlin_base::env::sync::{Mutex, RwLock};
@@ -52,18 +52,18 @@ pub enum Outage {
 pub struct ReadOnly {
     outage: RwLock<Option<Arc<Outage>>>,
     /// The controller is silent, but not yet for long enough to start read-only mode.
-    is_impending: watch::Sender<bool>,
+    is_outage_pending: watch::Sender<bool>,
     /// Whether the outage is [`Outage::NoQuorum`].
-    is_silent: watch::Sender<bool>,
+    is_quorum_lost: watch::Sender<bool>,
 }
 
 impl ReadOnly {
-    pub fn set(&self, outage: Option<Outage>, is_impending: bool) {
-        let is_silent = matches!(outage, Some(Outage::NoQuorum { .. }));
-        self.is_silent.send_if_modified(|was| std::mem::replace(was, is_silent) != is_silent);
+    pub fn set(&self, outage: Option<Outage>, is_outage_pending: bool) {
+        let is_quorum_lost = matches!(outage, Some(Outage::NoQuorum { .. }));
+        self.is_quorum_lost.send_if_modified(|was| std::mem::replace(was, is_quorum_lost) != is_quorum_lost);
         *self.outage.write() = outage.map(Arc::new);
-        self.is_impending
-            .send_if_modified(|was| std::mem::replace(was, is_impending) != is_impending);
+        self.is_outage_pending
+            .send_if_modified(|was| std::mem::replace(was, is_outage_pending) != is_outage_pending);
     }
 
     fn get(&self) -> Option<Arc<Outage>> {
@@ -74,17 +74,17 @@ impl ReadOnly {
 /// Holds a new client's Metadata request until the controller responds or read-only mode starts.
 /// A frozen leader accepts connections, so a client that was sent there would wait out its own
 /// timeout.
-pub(super) async fn settle(broker: &Broker, call: &Call) {
-    if call.referrals.opened_while_impending.swap(false, Ordering::Relaxed) {
-        let mut is_impending = broker.hooks.read_only.is_impending.subscribe();
-        let settled = is_impending.wait_for(|is_impending| !is_impending);
+pub(super) async fn wait_for_outage_decision(broker: &Broker, call: &Call) {
+    if call.referrals.opened_while_outage_pending.swap(false, Ordering::Relaxed) {
+        let mut is_outage_pending = broker.hooks.read_only.is_outage_pending.subscribe();
+        let settled = is_outage_pending.wait_for(|is_outage_pending| !is_outage_pending);
         let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
     }
 }
 
 /// Holds a request while this node may have been replaced, until its session is extended or lost.
 /// A late heartbeat then costs the client a delay instead of an error.
-pub(super) async fn settle_session(broker: &Broker) {
+pub(super) async fn wait_for_session_outcome(broker: &Broker) {
     let metadata = &broker.context.metadata;
     let settled = async {
         while metadata.may_be_fenced() && !metadata.is_isolated() {
@@ -96,7 +96,7 @@ pub(super) async fn settle_session(broker: &Broker) {
 
 /// Read-only mode, as one request sees it.
 #[derive(Debug)]
-pub(super) struct Mode<'a> {
+pub(super) struct ReadOnlyMode<'a> {
     context: &'a Context,
     connection: &'a Referrals,
     outage: Arc<Outage>,
@@ -110,9 +110,9 @@ pub(super) fn is_without_quorum(broker: &Broker) -> bool {
 /// Waits until this node is without a quorum. Requests that wait for long race against it, so that
 /// their clients can look for the majority.
 pub(super) async fn quorum_lost(broker: &Broker) {
-    let mut is_silent = broker.hooks.read_only.is_silent.subscribe();
+    let mut is_quorum_lost = broker.hooks.read_only.is_quorum_lost.subscribe();
     // The sender lives as long as the broker.
-    while is_silent.wait_for(|is_silent| *is_silent).await.is_ok() && !is_without_quorum(broker) {
+    while is_quorum_lost.wait_for(|is_quorum_lost| *is_quorum_lost).await.is_ok() && !is_without_quorum(broker) {
         tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
     }
 }
@@ -131,7 +131,7 @@ pub(super) fn check_write(
     image: &Image,
     name: &TopicPartition,
 ) -> Result<(), ErrorCode> {
-    let Some(mode) = Mode::of(broker, call).filter(Mode::is_without_quorum) else { return Ok(()) };
+    let Some(mode) = ReadOnlyMode::of(broker, call).filter(ReadOnlyMode::is_without_quorum) else { return Ok(()) };
     let can_commit = image.partition(name).is_some_and(|state| {
         // Clients retry NOT_ENOUGH_REPLICAS here, without looking for another leader.
         state.leader == Some(broker.context.node_id)
@@ -145,8 +145,8 @@ pub(super) fn check_write(
     Err(ErrorCode::NotLeaderOrFollower)
 }
 
-impl<'a> Mode<'a> {
-    /// `None` in normal operation.
+impl<'a> ReadOnlyMode<'a> {
+    /// Returns `None` unless the node is in read-only mode.
     pub(super) fn of(broker: &'a Broker, call: &'a Call) -> Option<Self> {
         let outage = current(broker)?;
         Some(Self { context: &broker.context, connection: &call.referrals, outage })
@@ -180,52 +180,52 @@ impl<'a> Mode<'a> {
         &self,
         image: &Image,
         partition: &Partition,
-        theirs: LeaderEpoch,
+        client_epoch: LeaderEpoch,
     ) -> Result<(), ErrorCode> {
         let name = partition.topic_partition();
-        let ours = image.partition(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
-        if theirs > ours {
+        let local_epoch = image.partition(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
+        if client_epoch > local_epoch {
             self.refer(name);
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if theirs.is_known() && theirs < ours { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }
+        if client_epoch.is_known() && client_epoch < local_epoch { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }
     }
 
     /// Every known broker, because any of them may be up.
     pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
         let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
         let address = |broker: &'_ Arc<state::Broker>| {
-            if broker.id != view.here || view.is_by_id() {
+            if broker.id != view.local_node || view.is_by_id() {
                 return view.address(broker);
             }
-            let own = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
-            Some(NodeAddress::new(broker, own))
+            let local_endpoint = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
+            Some(NodeAddress::new(broker, local_endpoint))
         };
         Some(view.image.brokers().filter_map(address).collect())
     }
 
-    /// The node to present as the leader, if read-only mode decides that. `held` is the local
-    /// replica, and `turn` comes from [`Self::next_turn`].
+    /// The node to present as the leader, if read-only mode decides that. `replica` is the local
+    /// replica, and `rotation` comes from [`Self::next_rotation`].
     pub(super) fn stand_in_leader(
         &self,
         state: &state::Partition,
-        held: Option<&Partition>,
-        turn: usize,
+        replica: Option<&Partition>,
+        rotation: usize,
     ) -> Option<NodeId> {
-        let here = self.context.node_id;
-        let held = held.filter(|held| held.failure().is_none());
+        let local_node = self.context.node_id;
+        let replica = replica.filter(|replica| replica.failure().is_none());
         if !self.is_without_quorum() {
-            return held.filter(|held| self.covers(held)).map(|_| here);
+            return replica.filter(|replica| self.covers(replica)).map(|_| local_node);
         }
-        let referral = held.and_then(|held| self.connection.referral(held.topic_partition()));
-        let reachable = |id: &NodeId| *id != here && self.reaches(*id);
+        let referral = replica.and_then(|replica| self.connection.referral(replica.topic_partition()));
+        let reachable = |id: &NodeId| *id != local_node && self.reaches(*id);
         referral
-            .and_then(|turn| other_replica(state, here, turn))
+            .and_then(|rotation| other_replica(state, local_node, rotation))
             // The last leader knows the highest high watermark.
             .or_else(|| state.leader.filter(reachable))
-            .or_else(|| held.map(|_| here))
+            .or_else(|| replica.map(|_| local_node))
             .or_else(|| state.replicas.iter().copied().find(reachable))
-            .or_else(|| other_replica(state, here, turn))
+            .or_else(|| other_replica(state, local_node, rotation))
     }
 
     /// The unreachable replicas, and the stand-in.
@@ -236,8 +236,8 @@ impl<'a> Mode<'a> {
     }
 
     /// Counts this connection's requests, so that successive ones name different replicas.
-    pub(super) fn next_turn(&self) -> usize {
-        self.connection.turns.fetch_add(1, Ordering::Relaxed)
+    pub(super) fn next_rotation(&self) -> usize {
+        self.connection.request_count.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Sends this client to another replica with its next Metadata response.
@@ -273,21 +273,22 @@ impl<'a> Mode<'a> {
     }
 }
 
-/// The replicas other than `here` in rotation, starting with the last known leader.
-pub(super) fn other_replica(state: &state::Partition, here: NodeId, turn: usize) -> Option<NodeId> {
-    let mut others: Vec<NodeId> = state.replicas.iter().copied().filter(|id| *id != here).collect();
+/// The replicas other than `local_node` in rotation, starting with the last known leader.
+pub(super) fn other_replica(state: &state::Partition, local_node: NodeId, rotation: usize) -> Option<NodeId> {
+    let mut others: Vec<NodeId> = state.replicas.iter().copied().filter(|id| *id != local_node).collect();
     others.sort_dyn_by_key(|id| Some(*id) != state.leader);
-    others.get(turn.checked_rem(others.len())?).copied()
+    others.get(rotation.checked_rem(others.len())?).copied()
 }
 
 /// Where one client connection has been sent, and its state in read-only mode.
 #[derive(Debug, Default)]
 pub(super) struct Referrals {
-    pub(super) offers: Offers,
+    pub(super) offers: FollowerOffers,
     opened_without_quorum: bool,
-    /// Opened while read-only mode was impending. Cleared by the first Metadata request.
-    opened_while_impending: AtomicBool,
-    turns: AtomicUsize,
+    /// Whether the connection opened while read-only mode was about to start. The first Metadata
+    /// request clears it.
+    opened_while_outage_pending: AtomicBool,
+    request_count: AtomicUsize,
     /// The referral state of each partition. The replicas on this node bound its size.
     partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
 }
@@ -297,8 +298,8 @@ struct Entry {
     /// The local end, and since when the client has been fetching there.
     at_end: Option<(Offset, Instant)>,
     state: Referral,
-    /// Completed referrals.
-    turn: usize,
+    /// The number of completed referrals, which selects the next replica.
+    rotation: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -316,12 +317,12 @@ impl Referrals {
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
             opened_without_quorum: is_without_quorum(broker),
-            opened_while_impending: (*broker.hooks.read_only.is_impending.borrow()).into(),
+            opened_while_outage_pending: (*broker.hooks.read_only.is_outage_pending.borrow()).into(),
             ..Self::default()
         }
     }
 
-    /// The turn of the referral in force for a partition, if there is one.
+    /// The rotation number of the active referral for a partition, if there is one.
     fn referral(&self, name: &TopicPartition) -> Option<usize> {
         let mut partitions = self.partitions.lock();
         let entry = partitions.get_mut(name)?;
@@ -333,10 +334,10 @@ impl Referrals {
             }
             Referral::Until(end) if now < end => {}
             Referral::Until(_) => {
-                (entry.state, entry.turn) = (Referral::None, entry.turn.wrapping_add(1));
+                (entry.state, entry.rotation) = (Referral::None, entry.rotation.wrapping_add(1));
                 return None;
             }
         }
-        Some(entry.turn)
+        Some(entry.rotation)
     }
 }

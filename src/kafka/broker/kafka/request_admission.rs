@@ -73,25 +73,25 @@ impl RequestAdmission {
 
     /// Waits until a request may grow by `bytes`. Returns whether the caller must reserve them in
     /// the node's budget.
-    pub(super) async fn admit(&self, arrival: &mut PartialRequest, bytes: usize) -> bool {
-        arrival.admitted += bytes;
-        if arrival.admitted > self.largest {
-            if arrival.oversize.is_none() {
-                arrival.oversize = Some(self.oversize.take(1).await);
+    pub(super) async fn admit(&self, request: &mut PartialRequest, bytes: usize) -> bool {
+        request.admitted += bytes;
+        if request.admitted > self.largest {
+            if request.oversize.is_none() {
+                request.oversize = Some(self.oversize.take(1).await);
             }
             return false;
         }
-        if arrival.overdraft.is_some() {
+        if request.overdraft.is_some() {
             return true;
         }
         if let Some(step) = self.share.try_take(bytes) {
-            arrival.steps.push(step);
+            request.steps.push(step);
             return true;
         }
         tokio::select! {
             biased;
-            step = self.share.take(bytes) => arrival.steps.push(step),
-            overdraft = self.overdraft.take(1) => arrival.overdraft = Some(overdraft),
+            step = self.share.take(bytes) => request.steps.push(step),
+            overdraft = self.overdraft.take(1) => request.overdraft = Some(overdraft),
         }
         true
     }

@@ -6,8 +6,8 @@
 //! cached, or fits the lease that its fetch got at once, does not count as large.
 //!
 //! A response without records reserves its estimated size. A large estimate queues with the large
-//! batches, and a small (*modest*) one for another eighth of the pool. A response that had no
-//! estimate never waits.
+//! batches, and a small one for another eighth of the pool. A response that had no estimate never
+//! waits.
 
 use super::fair_budget::FairBudget;
 use crate::limits::memory::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
@@ -20,16 +20,17 @@ const WRITE_STEPS_MAX: usize = 4;
 /// Progress that a reader may save up, since a socket's buffer empties in bursts.
 const CREDIT_BYTES_MAX: usize = 3 * FRAME_STEP_BYTES;
 
-/// The largest estimate that may count as modest.
-const MODEST_BYTES_MAX: usize = 1024 * 1024;
+/// The largest estimate that may count as small.
+const SMALL_ESTIMATE_BYTES_MAX: usize = 1024 * 1024;
 
+/// The node's memory budgets for responses.
 #[derive(Debug)]
 pub(super) struct Responses {
     pool: Budget,
     /// The part of the pool that large batches and large estimates may take.
     large: FairBudget,
     /// The part for smaller estimates, so that they do not wait for the reader of a huge response.
-    modest: FairBudget,
+    small: FairBudget,
     /// Memory beyond the pool, for responses that are built already and find the pool used up.
     overdraft: Budget,
 }
@@ -43,14 +44,14 @@ pub(super) struct Reservation {
 
 /// There is no memory for a response that is built already.
 #[derive(Debug)]
-pub(super) struct Exhausted;
+pub(super) struct MemoryExhausted;
 
 impl Responses {
     pub(super) fn new(bytes: usize) -> Self {
         Self {
             pool: Budget::new(bytes),
             large: FairBudget::new(bytes / 4 * 3),
-            modest: FairBudget::new(bytes / 8),
+            small: FairBudget::new(bytes / 8),
             overdraft: Budget::new(bytes / 8),
         }
     }
@@ -82,40 +83,40 @@ impl Responses {
     /// Waits for memory for a response of about `bytes`. One that exceeds its share of the pool
     /// takes all of it.
     pub(super) async fn reserve(&self, owner: &str, bytes: usize) -> Reservation {
-        let sub_pool = if self.is_modest(bytes) { &self.modest } else { &self.large };
+        let sub_pool = if self.is_small(bytes) { &self.small } else { &self.large };
         let sub_pool = sub_pool.take(owner, bytes).await;
         Reservation { pool: self.pool.take(sub_pool.bytes()).await, sub_pool }
     }
 
-    fn is_modest(&self, bytes: usize) -> bool {
-        bytes <= (self.modest.budget().bytes() / 4).min(MODEST_BYTES_MAX)
+    fn is_small(&self, bytes: usize) -> bool {
+        bytes <= (self.small.budget().bytes() / 4).min(SMALL_ESTIMATE_BYTES_MAX)
     }
 
     /// The lease for a response that is encoded in `bytes`, unless it needs none.
-    pub(super) fn settle(
+    pub(super) fn lease_encoded(
         &self,
         reserved: Option<Reservation>,
         bytes: usize,
-    ) -> Result<Option<Lease>, Exhausted> {
+    ) -> Result<Option<Lease>, MemoryExhausted> {
         if bytes <= RESPONSE_BYTES_FREE {
             return Ok(None);
         }
-        let due = bytes.min(self.large.budget().bytes());
-        if let Some(mut reserved) = reserved.filter(|reserved| reserved.sub_pool.bytes() >= due) {
-            reserved.pool.shrink_to(due);
-            reserved.sub_pool.shrink_to(due);
+        let charged_bytes = bytes.min(self.large.budget().bytes());
+        if let Some(mut reserved) = reserved.filter(|reserved| reserved.sub_pool.bytes() >= charged_bytes) {
+            reserved.pool.shrink_to(charged_bytes);
+            reserved.sub_pool.shrink_to(charged_bytes);
             return Ok(Some(reserved.pool.join(reserved.sub_pool)));
         }
         // Waiting would not free the response's memory. The last eighth stays for fetches.
-        let has_capacity = self.pool.left() >= due + self.pool.bytes() / 8;
-        let lease = if has_capacity { self.pool.try_take(due) } else { None };
-        lease.or_else(|| self.overdraft.try_take(due)).map(Some).ok_or(Exhausted)
+        let has_capacity = self.pool.left() >= charged_bytes + self.pool.bytes() / 8;
+        let lease = if has_capacity { self.pool.try_take(charged_bytes) } else { None };
+        lease.or_else(|| self.overdraft.try_take(charged_bytes)).map(Some).ok_or(MemoryExhausted)
     }
 
     /// Begins to watch a write that holds `leases`.
     pub(super) fn watch<'a>(&self, leases: impl Iterator<Item = &'a Lease>) -> Watch<'_> {
         let mut watch =
-            Watch { responses: self, leased: 0, has_large: false, credit: 0, debt: None };
+            Watch { responses: self, leased: 0, has_large: false, credit: 0, unleased_bytes_lease: None };
         for lease in leases {
             watch.leased += lease.bytes();
             watch.has_large |= lease.is_joint();
@@ -132,7 +133,7 @@ pub(super) struct Watch<'a> {
     credit: usize,
     /// A lease for the unwritten bytes that have none, such as small responses and the rows around
     /// records. It is taken once the write has lasted a step.
-    debt: Option<Lease>,
+    unleased_bytes_lease: Option<Lease>,
 }
 
 impl Watch<'_> {
@@ -143,20 +144,20 @@ impl Watch<'_> {
     /// Whether a reader is too slow while others need its memory. It took `sent` bytes in the last
     /// step, has `left` to go, and its connection has `queued`.
     pub(super) fn is_too_slow(&mut self, sent: usize, left: usize, queued: usize) -> bool {
-        let Responses { pool, large, modest, overdraft } = self.responses;
+        let Responses { pool, large, small, overdraft } = self.responses;
         let large = large.budget();
-        self.debt = None;
-        self.debt = pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
-        let is_needed = self.debt.is_none() || pool.has_waiters() || overdraft.held() > 0;
+        self.unleased_bytes_lease = None;
+        self.unleased_bytes_lease = pool.try_take(left.max(queued).min(large.bytes()).saturating_sub(self.leased));
+        let is_needed = self.unleased_bytes_lease.is_none() || pool.has_waiters() || overdraft.held() > 0;
         if self.has_large {
             // A large batch has no deadline, only a minimum rate. Its retry cannot be smaller, so
             // two readers with a deadline would evict each other for ever.
             let credit = (self.credit + sent).min(CREDIT_BYTES_MAX);
             self.credit = credit.saturating_sub(FRAME_STEP_BYTES);
             let is_slow = credit < FRAME_STEP_BYTES && left > sent * WRITE_STEPS_MAX;
-            let blocks_modest =
-                self.responses.is_modest(self.leased) && modest.budget().has_waiters();
-            return is_slow && (is_needed || large.has_waiters() || blocks_modest);
+            let blocks_small =
+                self.responses.is_small(self.leased) && small.budget().has_waiters();
+            return is_slow && (is_needed || large.has_waiters() || blocks_small);
         }
         let is_large = left.max(self.leased) > LARGE_RESPONSE_BYTES;
         is_needed && (sent == 0 || (is_large && left > sent * WRITE_STEPS_MAX))
@@ -187,7 +188,7 @@ mod tests {
     async fn a_response_above_the_pool_is_served_alone_and_smaller_ones_pass_it() {
         let responses = Responses::new(16 * MIB);
         let reserved = responses.reserve("a", 100 * MIB).await;
-        let lease = responses.settle(Some(reserved), 30 * MIB).unwrap().unwrap();
+        let lease = responses.lease_encoded(Some(reserved), 30 * MIB).unwrap().unwrap();
         let mut watch = responses.watch([&lease].into_iter());
         assert!(!watch.is_too_slow(0, 30 * MIB, 0), "nobody needs its memory");
         drop(responses.reserve("a", MIB / 4).await);
@@ -203,15 +204,15 @@ mod tests {
     async fn only_a_modest_response_yields_to_a_modest_one() {
         let responses = Responses::new(16 * MIB);
         let batch = responses.take(0, 8 * MIB).await;
-        let mut modest = Vec::new();
+        let mut small = Vec::new();
         for _ in 0..4 {
             let reserved = responses.reserve("a", MIB / 2).await;
-            modest.push(responses.settle(Some(reserved), MIB / 2).unwrap().unwrap());
+            small.push(responses.lease_encoded(Some(reserved), MIB / 2).unwrap().unwrap());
         }
         let mut competitor = pin!(responses.reserve("b", MIB / 2));
         assert!(futures::poll!(competitor.as_mut()).is_pending());
         let yields = |lease: &Lease| responses.watch([lease].into_iter()).is_too_slow(0, 1000, 0);
-        assert_eq!([&batch, &modest[0]].map(yields), [false, true]);
+        assert_eq!([&batch, &small[0]].map(yields), [false, true]);
     }
 
     #[tokio::test]
@@ -219,7 +220,7 @@ mod tests {
         let responses = Responses::new(16 * MIB);
         for (encoded, held) in [(RESPONSE_BYTES_FREE, 0), (MIB, MIB), (5 * MIB, 5 * MIB)] {
             let reserved = responses.reserve("a", 4 * MIB).await;
-            let _lease = responses.settle(Some(reserved), encoded).unwrap();
+            let _lease = responses.lease_encoded(Some(reserved), encoded).unwrap();
             assert_eq!(responses.held(), held);
         }
         assert_eq!(responses.large.budget().held(), 0);
@@ -228,14 +229,14 @@ mod tests {
     #[test]
     fn a_response_without_an_estimate_overdraws_and_then_stalled_readers_yield() {
         let responses = Responses::new(16 * MIB);
-        let charge = || responses.settle(None, 2 * MIB);
+        let charge = || responses.lease_encoded(None, 2 * MIB);
         let leases = Vec::from_iter((0..7).map(|_| charge().unwrap().unwrap()));
         let mut watch = responses.watch(leases.iter().take(1));
         assert!(!watch.is_too_slow(0, MIB, 0));
 
         let _overdraft = charge().unwrap();
         assert!(charge().is_err());
-        assert!(responses.settle(None, RESPONSE_BYTES_FREE).is_ok(), "a heartbeat passes");
+        assert!(responses.lease_encoded(None, RESPONSE_BYTES_FREE).is_ok(), "a heartbeat passes");
         assert!(responses.try_take_some(MIB, MIB).is_some(), "and so does a fetch");
         assert_eq!([1000, 0].map(|sent| watch.is_too_slow(sent, MIB, 0)), [false, true]);
     }

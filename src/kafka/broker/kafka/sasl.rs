@@ -7,7 +7,7 @@
 use super::connection::{NextFrame, Service};
 use super::context::Context;
 use super::dispatch::Requests;
-use super::login::{Listener, Port, Sasl};
+use super::login::{Listener, PortState, Sasl};
 use super::metrics::Metrics;
 use super::outcome::{Outcome, ResponseFrame};
 use crate::limits::DRAIN_MS_MAX;
@@ -45,7 +45,7 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct LoginGate<'a> {
     requests: Requests,
-    port: &'a Arc<Port>,
+    port: &'a Arc<PortState>,
     context: &'a Context,
     listener: &'a Listener,
     peer: IpAddr,
@@ -63,7 +63,7 @@ struct State {
     /// The reason to close the connection, set after a response that must be the last.
     closing: Option<String>,
     /// The rules in which the login in progress has looked up its user.
-    consulted: Option<Arc<Rules>>,
+    rules_at_login_start: Option<Arc<Rules>>,
     /// Whether the latest request may have deleted the session's own user.
     alters_users: bool,
     /// How long the refusal of a wrong password waits.
@@ -79,6 +79,7 @@ struct Attempt {
     is_raw: bool,
 }
 
+/// A completed login.
 #[derive(Debug)]
 struct Session {
     mechanism: Mechanism,
@@ -141,7 +142,7 @@ impl Service for LoginGate<'_> {
     }
 
     async fn call(&self, frame: Bytes) -> Outcome {
-        if self.passes(&frame) {
+        if self.may_pass_through(&frame) {
             return self.requests.call(frame).await;
         }
         Box::pin(self.intercept(frame)).await
@@ -164,7 +165,7 @@ fn respond<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcom
 impl<'a> LoginGate<'a> {
     pub(super) fn new(
         requests: Requests,
-        port: &'a Arc<Port>,
+        port: &'a Arc<PortState>,
         context: &'a Context,
         listener: &'a Listener,
         peer: IpAddr,
@@ -185,14 +186,14 @@ impl<'a> LoginGate<'a> {
         while deletions.changed().await.is_ok() && !self.is_user_deleted() {}
         let message = "the user was deleted";
         self.close("user_deleted", message);
-        let is_owed_response = {
+        let has_pending_response = {
             let mut state = self.state.lock();
             state.session = None;
             state.closing = Some(message.to_owned());
             state.alters_users
         };
         // A user who deletes itself learns the outcome, and is served nothing else.
-        if is_owed_response {
+        if has_pending_response {
             sleep(Duration::from_millis(DRAIN_MS_MAX)).await;
         }
     }
@@ -205,7 +206,7 @@ impl<'a> LoginGate<'a> {
     }
 
     /// Whether this is an ordinary request of a connection that may send one.
-    fn passes(&self, frame: &[u8]) -> bool {
+    fn may_pass_through(&self, frame: &[u8]) -> bool {
         let is_valid = |session: &Session| session.expires.is_none_or(|at| Instant::now() < at);
         if is_sasl(frame) || self.listener.sasl.is_none() {
             return !is_sasl(frame);
@@ -249,7 +250,7 @@ impl<'a> LoginGate<'a> {
     }
 
     async fn handle(&self, frame: Bytes) -> Result<Outcome, DecodeError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut reader = Reader::new(frame);
         let header = RequestHeader::decode(&mut reader)?;
         let (outcome, code) = if header.api_key == ApiKey::SaslHandshake {
@@ -275,7 +276,7 @@ impl<'a> LoginGate<'a> {
             }
             (respond::<SaslAuthenticateRequest>(&header, &response), response.error_code)
         };
-        metrics::request(header.api_key, begun.elapsed());
+        metrics::request(header.api_key, started_at.elapsed());
         metrics::request_error(header.api_key, code);
         Ok(outcome)
     }
@@ -290,7 +291,7 @@ impl<'a> LoginGate<'a> {
         };
         let (is_repeated, earlier) = {
             let state = self.state.lock();
-            let earlier = state.session.as_ref().map(|one| (one.mechanism, one.renewable));
+            let earlier = state.session.as_ref().map(|session| (session.mechanism, session.renewable));
             (state.attempt.is_some(), earlier)
         };
         if is_repeated || earlier.is_some_and(|(used, _)| used != mechanism || version == 0) {
@@ -364,30 +365,30 @@ impl<'a> LoginGate<'a> {
         let peer = self.peer;
         let image = self.context.metadata.image();
         if matches!(exchange, Exchange::Begun(_)) {
-            self.state.lock().consulted = Some(Arc::clone(image.state().access()));
+            self.state.lock().rules_at_login_start = Some(Arc::clone(image.state().access()));
         }
         // Without a key there are no users to hide.
         let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
             |user: &str, scram| image.state().access().credential(user, scram).cloned();
-        let proving = exchange.proving_user().map(str::to_owned);
-        let is_proof = proving.is_some();
+        let proving_user_name = exchange.proving_user().map(str::to_owned);
+        let is_proof = proving_user_name.is_some();
         let step = exchange.step(message, credential, &decoy_key.0);
         if let (Step::CheckToken { token, .. }, Some(tokens)) = (&step, &sasl.tokens) {
             tokens.learn_key_of(token).await;
         }
-        let guessed = match &step {
+        let throttled_user = match &step {
             Step::CheckPassword { user, .. } => Some(user.clone()),
             // A signature cannot be guessed, so tokens are not throttled.
             Step::CheckToken { .. } => None,
-            _ if is_proof => proving,
+            _ if is_proof => proving_user_name,
             _ => return Some(step),
         };
-        // A right and a wrong guess wait alike. The permit keeps parallel guesses from all passing
-        // before the first is counted.
+        // A correct password waits as long as a wrong one. The permit keeps parallel guesses from
+        // all passing before the first is counted.
         let permit = loop {
             let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
-            if guessed.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
+            if throttled_user.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
                 break permit;
             }
             drop(permit);
@@ -410,7 +411,7 @@ impl<'a> LoginGate<'a> {
                 (step, _) => step,
             };
             let mut penalty = Duration::ZERO;
-            match (&guessed, &step) {
+            match (&throttled_user, &step) {
                 (Some(user), Step::Accept(..)) => port.guesses.succeeded(peer, user),
                 (Some(user), _) => penalty = port.guesses.failed(peer, user),
                 (None, _) => {}
@@ -428,7 +429,7 @@ impl<'a> LoginGate<'a> {
     fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
         let image = self.context.metadata.image();
         let mut state = self.state.lock();
-        let rules = state.consulted.take().filter(|_| mechanism != Mechanism::OAuthBearer);
+        let rules = state.rules_at_login_start.take().filter(|_| mechanism != Mechanism::OAuthBearer);
         let is_kept = |then: &Arc<Rules>| image.state().access().has_kept_user(&login.user, then);
         if !rules.as_ref().is_none_or(is_kept) {
             return Err(Rejection::bad_credentials(&login.user));

@@ -3,7 +3,7 @@
 //! Invariant: the request stays well-formed, and such a batch keeps its header. So its partition
 //! gets an error of its own, and the other partitions are served.
 
-use super::batch_size::BatchSizes;
+use super::batch_size::BatchSizeLimits;
 use crate::limits::memory::FRAME_STEP_BYTES;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use purlin_base::protocol::ApiKey;
@@ -27,19 +27,19 @@ pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
 pub(super) fn truncate_oversized(
     frame: &mut BytesMut,
     missing: usize,
-    sizes: BatchSizes,
+    sizes: BatchSizeLimits,
 ) -> Option<usize> {
     if frame.len() + missing <= sizes.replicated {
         return None;
     }
-    let mut fields = Fields { rest: frame, is_flexible: false, left: FIELDS_MAX };
-    let Arriving { from_end, bytes, earlier_bytes, can_retry } = fields.arriving()?;
-    let Fields { rest, is_flexible, .. } = fields;
-    let is_surplus = can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
+    let mut fields = FieldCursor { rest: frame, is_flexible: false, left: FIELDS_MAX };
+    let PartialBatch { from_end, bytes, earlier_bytes, can_retry } = fields.find_partial_batch()?;
+    let FieldCursor { rest, is_flexible, .. } = fields;
+    let exceeds_request_total = can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
     let header = *rest.first_chunk::<{ BatchHeader::SIZE }>()?;
     let unread = bytes - rest.len();
-    let is_sound = original_bytes(&header) == Some(bytes) && unread <= missing;
-    if !(is_sound && (is_surplus || bytes > sizes.single)) {
+    let is_consistent = original_bytes(&header) == Some(bytes) && unread <= missing;
+    if !(is_consistent && (exceeds_request_total || bytes > sizes.single)) {
         return None;
     }
     frame.truncate(frame.len() - from_end);
@@ -52,7 +52,7 @@ pub(super) fn truncate_oversized(
 }
 
 /// The batch within which a partial request ends.
-struct Arriving {
+struct PartialBatch {
     /// The distance from the start of its length field to the end of the received bytes.
     from_end: usize,
     bytes: usize,
@@ -64,15 +64,15 @@ struct Arriving {
 }
 
 /// Steps over a partial request, which the protocol's decoder cannot do.
-struct Fields<'a> {
+struct FieldCursor<'a> {
     rest: &'a [u8],
     is_flexible: bool,
     left: usize,
 }
 
-impl Fields<'_> {
+impl FieldCursor<'_> {
     /// Finds the batch that is arriving, and stops at its first byte.
-    fn arriving(&mut self) -> Option<Arriving> {
+    fn find_partial_batch(&mut self) -> Option<PartialBatch> {
         self.rest.try_get_i16().ok().filter(|key| *key == ApiKey::Produce.to_i16())?;
         let version = self.rest.try_get_i16().ok()?;
         self.skip(4)?; // correlation id
@@ -91,7 +91,7 @@ impl Fields<'_> {
                 let from_end = self.rest.len();
                 let bytes = self.length(4)?;
                 if bytes > self.rest.len() {
-                    return Some(Arriving { from_end, bytes, earlier_bytes, can_retry });
+                    return Some(PartialBatch { from_end, bytes, earlier_bytes, can_retry });
                 }
                 earlier_bytes += if bytes >= DROPPED_BYTES_MIN { bytes } else { 0 };
                 self.skip(bytes)?;

@@ -121,9 +121,9 @@ impl Cluster {
         Image::of(ClusterId([7; 16]), self.state.clone(), self.index + 1, self.controller)
     }
 
-    /// What broker `here` reports.
-    pub(super) fn view<'a>(&self, image: &'a Image, here: i32) -> View<'a> {
-        View { image, here: NodeId(here), listener: LISTENER, isolated: false }
+    /// What broker `local_node` reports.
+    pub(super) fn view<'a>(&self, image: &'a Image, local_node: i32) -> View<'a> {
+        View { image, local_node: NodeId(local_node), listener: LISTENER, isolated: false }
     }
 }
 

@@ -26,9 +26,9 @@ const PERCENT_PER_SECOND: f64 = 100.0;
 
 /// The end of a connection's mute.
 #[derive(Debug, Default)]
-pub(super) struct Mute(Mutex<Option<Instant>>);
+pub(super) struct MuteDeadline(Mutex<Option<Instant>>);
 
-impl Mute {
+impl MuteDeadline {
     /// The time that is left.
     pub(super) fn remaining(&self) -> Option<Duration> {
         self.0.lock().and_then(|until| until.checked_duration_since(Instant::now()))
@@ -46,18 +46,18 @@ impl Mute {
 
 /// The quotas of one request. The default has none.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Quotas(Option<Arc<Metered>>);
+pub(super) struct Quotas(Option<Arc<QuotaContext>>);
 
 #[derive(Debug)]
-struct Metered {
+struct QuotaContext {
     rules: Arc<Rules>,
     meters: Arc<Meters>,
-    mute: Arc<Mute>,
+    mute: Arc<MuteDeadline>,
     session: Arc<Session>,
     client_id: Str,
 }
 
-impl Metered {
+impl QuotaContext {
     fn charge(&self, limit: &Limit, amount: f64) -> Duration {
         self.meters.charge(limit, amount, Instant::now())
     }
@@ -67,12 +67,12 @@ impl Quotas {
     pub(super) fn new(
         rules: &Arc<Rules>,
         meters: &Arc<Meters>,
-        mute: &Arc<Mute>,
+        mute: &Arc<MuteDeadline>,
         session: &Arc<Session>,
         client_id: Option<&Str>,
     ) -> Self {
         Self(rules.has_quotas().then(|| {
-            Arc::new(Metered {
+            Arc::new(QuotaContext {
                 rules: Arc::clone(rules),
                 meters: Arc::clone(meters),
                 mute: Arc::clone(mute),
@@ -82,7 +82,7 @@ impl Quotas {
         }))
     }
 
-    fn limit(&self, kind: QuotaKind) -> Option<(&Metered, Limit)> {
+    fn limit(&self, kind: QuotaKind) -> Option<(&QuotaContext, Limit)> {
         let this = self.0.as_deref()?;
         let limit =
             this.rules.client_limit(kind, this.session.principal.name(), &this.client_id)?;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::kafka::context::Context;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{PartitionIndex, TopicId, TopicName, TopicPartition};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId, TopicName, TopicPartition};
 use purlin_coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
@@ -34,7 +34,7 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest wait for a node to open the partitions that it was assigned.
-const OWNER_WAIT: Duration = Duration::from_secs(2);
+const OPEN_PARTITIONS_WAIT: Duration = Duration::from_secs(2);
 
 /// Every operation that exists on a topic, as bits (KIP-430): read, write, create, delete, alter,
 /// describe, describe configs, alter configs. Without access control everything is allowed.
@@ -96,20 +96,20 @@ pub(crate) fn hosted(
     partition: &TopicPartition,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let topic = image.topic_by_name(partition.topic.as_str());
-    hosted_in(context, topic.ok_or(ErrorCode::UnknownTopicOrPartition)?, partition.partition)
+    local_replica_in(context, topic.ok_or(ErrorCode::UnknownTopicOrPartition)?, partition.partition)
 }
 
 /// As [`hosted`], for a topic that is resolved already.
-pub(crate) fn hosted_in(
+pub(crate) fn local_replica_in(
     context: &Context,
     topic: &Topic,
     index: PartitionIndex,
 ) -> Result<Arc<Partition>, ErrorCode> {
-    hosted_by_id(context, topic.id, topic.partition_count(), index)
+    local_replica_by_id(context, topic.id, topic.partition_count(), index)
 }
 
 /// Finds the local replica by topic id, because a deleted topic of the same name may still be here.
-pub(crate) fn hosted_by_id(
+pub(crate) fn local_replica_by_id(
     context: &Context,
     id: TopicId,
     partition_count: usize,
@@ -122,7 +122,7 @@ pub(crate) fn hosted_by_id(
 }
 
 /// As [`hosted`], for a name from a request.
-pub(crate) fn hosted_by_name(
+pub(crate) fn local_replica_by_name(
     context: &Context,
     image: &Image,
     name: &str,
@@ -139,7 +139,7 @@ pub(crate) fn admin_deadline(timeout_ms: i32) -> Instant {
 }
 
 /// Waits until this node has taken the leadership that it was given.
-async fn until_led(partition: &Partition, deadline: Instant) {
+async fn wait_until_leader(partition: &Partition, deadline: Instant) {
     let wake = Arc::new(Notify::new());
     let watch = partition.watch(Arc::clone(&wake));
     while !partition.is_leader() && Instant::now() < deadline {
@@ -155,44 +155,44 @@ async fn until_led(partition: &Partition, deadline: Instant) {
 
 /// Waits until the leaders of these topics' partitions serve them, or have failed to open them. A
 /// wait that runs out is no error: the topic is there, and clients look again.
-pub(crate) async fn until_served(context: &Context, names: &[String], deadline: Instant) {
+pub(crate) async fn wait_until_served(context: &Context, names: &[String], deadline: Instant) {
     let image = context.metadata.image();
     let applied_count = image.applied_count();
-    let mut own = Vec::new();
+    let mut led_locally = Vec::new();
     let mut others = BTreeSet::new();
     for topic in names.iter().filter_map(|name| image.topic_by_name(name)) {
         for (index, state) in topic.partitions() {
             match state.leader {
                 Some(leader) if leader != context.node_id => drop(others.insert(leader)),
-                Some(_) => own.push((topic.id, index)),
+                Some(_) => led_locally.push(PartitionId::new(topic.id, index)),
                 None => {}
             }
         }
     }
     let all_led = async {
-        for (topic_id, index) in own {
-            if let Some(held) = context.partitions.wait_for(topic_id, index, deadline).await {
-                until_led(&held, deadline).await;
+        for id in led_locally {
+            if let Some(replica) = context.partitions.wait_for(id.topic_id, id.partition, deadline).await {
+                wait_until_leader(&replica, deadline).await;
             }
         }
     };
     // Once this node has applied the change, waiting cannot help a partition that did not open, or
     // was moved or deleted.
-    let all_tried = async {
-        while !context.metadata.wait_taken_up(context.node_id, applied_count, OWNER_WAIT).await {
+    let all_attempted = async {
+        while !context.metadata.wait_taken_up(context.node_id, applied_count, OPEN_PARTITIONS_WAIT).await {
             tokio::time::sleep(UNWATCHED_POLL_INTERVAL).await;
         }
     };
     tokio::select! {
         biased;
         () = all_led => {}
-        () = all_tried => {}
+        () = all_attempted => {}
     }
     let within = deadline.saturating_duration_since(Instant::now());
     join_all(others.iter().map(|leader| {
         // The wait is short, because an unresponsive leader should not use up the request's whole
         // timeout.
-        context.metadata.wait_taken_up(*leader, applied_count, within.min(OWNER_WAIT))
+        context.metadata.wait_taken_up(*leader, applied_count, within.min(OPEN_PARTITIONS_WAIT))
     }))
     .await;
 }

@@ -25,7 +25,7 @@ use purlin_metadata::state::{Broker, Endpoint, Partition};
 pub(super) struct View<'a> {
     pub(super) image: &'a Image,
     /// This node.
-    pub(super) here: NodeId,
+    pub(super) local_node: NodeId,
     /// The listener that the client came in on.
     pub(super) listener: &'a str,
     /// Whether this node has lost the controller for so long that others may have taken over its
@@ -36,7 +36,7 @@ pub(super) struct View<'a> {
 /// A broker's address as responses carry it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NodeAddress {
-    /// Which broker.
+    /// The broker's id.
     pub(super) node_id: NodeId,
     /// Its host.
     pub(super) host: Str,
@@ -74,7 +74,7 @@ impl<'a> View<'a> {
     pub(super) fn of(context: &'a Context, call: &'a Call, image: &'a Image) -> Self {
         Self {
             image,
-            here: context.node_id,
+            local_node: context.node_id,
             listener: &call.session.listener,
             isolated: context.metadata.is_isolated(),
         }
@@ -82,7 +82,7 @@ impl<'a> View<'a> {
 
     /// Whether a broker may be sent requests, as far as this node knows.
     pub(super) fn is_alive(&self, id: NodeId) -> bool {
-        self.image.is_alive(id) && !(self.isolated && id == self.here)
+        self.image.is_alive(id) && !(self.isolated && id == self.local_node)
     }
 
     /// The live brokers in order of id. If there is none, this is the local node, which does
@@ -91,7 +91,7 @@ impl<'a> View<'a> {
         let alive: Vec<&Broker> =
             self.image.brokers().map(|broker| &**broker).filter(|b| self.is_alive(b.id)).collect();
         if alive.is_empty() {
-            return self.image.broker(self.here).map(|broker| &**broker).into_iter().collect();
+            return self.image.broker(self.local_node).map(|broker| &**broker).into_iter().collect();
         }
         alive
     }

@@ -33,7 +33,7 @@ pub(crate) const READS_PER_TURN_MAX: usize = 32;
 /// How often an idle share-partition asks the store whether it was reset or deleted.
 pub(crate) const CHECK_MS: u64 = 5_000;
 
-/// How often the figures of share-partitions are brought up to date.
+/// How often the metrics of share-partitions are brought up to date.
 pub(crate) const REFRESH_MS: u64 = 1_000;
 
 /// How often a leader looks for share-partitions that no client asks for.

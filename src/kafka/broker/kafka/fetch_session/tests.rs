@@ -21,7 +21,7 @@ fn seen(high_watermark: i64) -> ResponseSummary {
         log_start_offset: Offset::ZERO,
         has_records: false,
         has_error: false,
-        has_news: false,
+        has_divergence_or_redirect: false,
     }
 }
 
@@ -37,9 +37,9 @@ fn request(id: i32, epoch: i32, partitions: &[(PartitionKey, PartitionRequest)])
 }
 
 /// Begins a fetch in which every partition is due.
-fn begin(cache: &SessionCache, request: SessionRequest) -> Plan {
+fn begin(cache: &SessionCache, request: SessionRequest) -> FetchPlan {
     let mut plan = cache.begin(request).expect("the session goes on");
-    plan.wanted.extend(cache.select(&plan, &Due::All));
+    plan.wanted.extend(cache.select(&plan, &DuePartitions::All));
     plan
 }
 
@@ -83,7 +83,7 @@ fn trap_5_sessions_incomplete_replies() {
         ..seen(if at.1 == PartitionIndex(1) { 6 } else { 5 })
     };
     let news = fetch(&cache, request(id, 4, &[]), |at| ResponseSummary {
-        has_news: *at == a,
+        has_divergence_or_redirect: *at == a,
         ..settled(at)
     });
     assert_eq!(keys(&news), [key("t", 0)], "divergence and preferred replicas are told");
@@ -150,7 +150,7 @@ fn trap_5_sessions_duplicate_entries_and_fairness() {
     // What got data is served last next time.
     let plan = begin(&cache, request(id, 2, &[]));
     assert_eq!(plan.wanted, [(b.clone(), wanted(0)), (a.clone(), newer)]);
-    let only = |keys: &[PartitionKey]| cache.select(&plan, &Due::Only(keys.to_vec()));
+    let only = |keys: &[PartitionKey]| cache.select(&plan, &DuePartitions::Only(keys.to_vec()));
     assert_eq!(only(&[a.clone(), b.clone()]), plan.wanted);
     assert_eq!(only(&[a.clone(), key("gone", 0)]), [(a.clone(), newer)]);
 

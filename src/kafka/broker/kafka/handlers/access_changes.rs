@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::audit::Entry;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -26,7 +26,7 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// The code and message of a response row.
-pub(super) fn outcome<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Str>) {
+pub(super) fn outcome<T>(result: &Result<T, ResourceError>) -> (ErrorCode, Option<Str>) {
     match result {
         Ok(_) => (ErrorCode::None, None),
         Err(refused) => (refused.code, Some(Str::from(&refused.message))),
@@ -34,12 +34,12 @@ pub(super) fn outcome<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Str>
 }
 
 /// Fails without an authoriser, because ACLs that nothing enforces give a false sense of safety.
-pub(super) fn require_authorizer(broker: &Broker) -> Result<(), Refused> {
+pub(super) fn require_authorizer(broker: &Broker) -> Result<(), ResourceError> {
     if broker.policy.is_enabled() {
         return Ok(());
     }
     let message = "this node has no authorizer; set authorizer.class.name=standard on every node";
-    Err(Refused { code: ErrorCode::SecurityDisabled, message: message.to_owned() })
+    Err(ResourceError { code: ErrorCode::SecurityDisabled, message: message.to_owned() })
 }
 
 /// The rules as this node has applied them.
@@ -48,17 +48,17 @@ pub(super) fn applied(broker: &Broker) -> Arc<Rules> {
 }
 
 /// The rules with every change that was acknowledged so far, so that a removal misses nothing.
-pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, Refused> {
+pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, ResourceError> {
     broker.context.metadata.alter_access(Vec::new()).await?;
     Ok(applied(broker))
 }
 
-pub(super) fn check_count(items: usize) -> Result<(), Refused> {
+pub(super) fn check_count(items: usize) -> Result<(), ResourceError> {
     if items <= CHANGES_PER_REQUEST_MAX {
         return Ok(());
     }
     let message = format!("one request may change {CHANGES_PER_REQUEST_MAX} items; split it");
-    Err(Refused { code: ErrorCode::PolicyViolation, message })
+    Err(ResourceError { code: ErrorCode::PolicyViolation, message })
 }
 
 /// Commits validated changes, all or none, and audits them.
@@ -67,20 +67,20 @@ pub(super) async fn commit(
     call: &Call,
     api: ApiKey,
     changes: Vec<Change>,
-) -> Result<(), Refused> {
+) -> Result<(), ResourceError> {
     if changes.is_empty() {
         return Ok(());
     }
     check_count(changes.len())?;
     check_capacity(&applied(broker), &changes)?;
     let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
-    let result = broker.context.metadata.alter_access(changes).await.map_err(Refused::from);
+    let result = broker.context.metadata.alter_access(changes).await.map_err(ResourceError::from);
     entry.finish(result.as_ref().err().map(|refused| refused.code).as_slice());
     result
 }
 
 /// Refuses changes that exceed a limit. Concurrent requests can still exceed it by their own size.
-fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
+fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), ResourceError> {
     let mut acls = rules.acls().len();
     let mut credentials = rules.credentials().len();
     let mut quotas = rules.quotas().len();
@@ -104,7 +104,7 @@ fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
         *count += 1;
         if *count > limit {
             let message = format!("a cluster may have {limit} {what}; remove some first");
-            return Err(Refused { code: ErrorCode::PolicyViolation, message });
+            return Err(ResourceError { code: ErrorCode::PolicyViolation, message });
         }
     }
     Ok(())
@@ -119,9 +119,9 @@ pub(super) fn selects(filter: &AclFilter, acl: &Acl, knows_subjects: bool) -> bo
     is_visible && filter.matches(acl)
 }
 
-pub(super) fn acl_filter(wire: &DeleteAclsFilter) -> Result<AclFilter, Refused> {
-    fn optional<T>(code: i8, read: fn(i8) -> Result<T, String>) -> Result<Option<T>, Refused> {
-        (code != ANY).then(|| read(code)).transpose().map_err(Refused::invalid_request)
+pub(super) fn acl_filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ResourceError> {
+    fn optional<T>(code: i8, read: fn(i8) -> Result<T, String>) -> Result<Option<T>, ResourceError> {
+        (code != ANY).then(|| read(code)).transpose().map_err(ResourceError::invalid_request)
     }
     let text = |text: &Option<Str>| text.as_deref().map(str::to_owned);
     Ok(AclFilter {

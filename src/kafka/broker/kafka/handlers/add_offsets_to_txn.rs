@@ -18,7 +18,7 @@ pub(in crate::kafka) async fn handle(
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let error = add(broker, call, request).await.err().unwrap_or(ErrorCode::None);
-    let error_code = transactions::fenced_as(error, call.version >= FENCED_SINCE);
+    let error_code = transactions::fenced_error_for_client(error, call.version >= FENCED_SINCE);
     AddOffsetsToTxnResponse { error_code, ..Default::default() }
 }
 
@@ -35,5 +35,5 @@ async fn add(
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         partitions: vec![coordinator.offsets_partition(&request.group_id)?],
     };
-    transactions::operate(broker, call, &request.transactional_id, operation).await
+    transactions::run_operation(broker, call, &request.transactional_id, operation).await
 }

@@ -41,13 +41,13 @@ pub(in crate::kafka) async fn handle(
         };
         response.results_by_topic_v3_and_below = add(broker, call, &requested).await;
     }
-    for (done, requested) in request.transactions.into_iter().enumerate() {
+    for (handled_count, requested) in request.transactions.into_iter().enumerate() {
         response.results_by_transaction.push(AddPartitionsToTxnResult {
             topic_results: add(broker, call, &requested).await,
             transactional_id: requested.transactional_id,
             ..Default::default()
         });
-        groups::yield_periodically(done).await;
+        groups::yield_periodically(handled_count).await;
     }
     response
 }
@@ -69,7 +69,7 @@ async fn add(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |index| (topic, *index)));
     let outcome = match rows.map(|(topic, index)| known(topic, index)).collect() {
-        Some(partitions) => operate(broker, call, requested, partitions).await,
+        Some(partitions) => run_operation(broker, call, requested, partitions).await,
         None => Err(ErrorCode::OperationNotAttempted),
     };
     let result = |topic: &AddPartitionsToTxnTopic| {
@@ -79,7 +79,7 @@ async fn add(
                     ErrorCode::TopicAuthorizationFailed
                 }
                 (None, _) => ErrorCode::UnknownTopicOrPartition,
-                (_, Err(error)) => transactions::fenced_as(*error, version >= FENCED_SINCE),
+                (_, Err(error)) => transactions::fenced_error_for_client(*error, version >= FENCED_SINCE),
                 (Some(name), Ok(missing)) if missing.contains(&name) => {
                     ErrorCode::TransactionAbortable
                 }
@@ -87,7 +87,7 @@ async fn add(
             };
             AddPartitionsToTxnPartitionResult {
                 partition_index: *index,
-                partition_error_code: transactions::abortable_as(error, version >= ABORTABLE_SINCE),
+                partition_error_code: transactions::abortable_error_for_client(error, version >= ABORTABLE_SINCE),
                 ..Default::default()
             }
         });
@@ -101,7 +101,7 @@ async fn add(
 }
 
 /// Returns the partitions that a verification did not find.
-async fn operate(
+async fn run_operation(
     broker: &Broker,
     call: &Call,
     requested: &AddPartitionsToTxnTransaction,

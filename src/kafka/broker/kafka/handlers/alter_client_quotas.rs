@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::access_changes::{check_count, commit, outcome};
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_base::protocol::ApiKey;
@@ -21,9 +21,9 @@ pub(in crate::kafka) async fn handle(
     let mut seen = BTreeSet::new();
     let checked = request.entries.iter().map(|entry| {
         check_count(request.entries.len())?;
-        read(entry, &mut seen).map_err(Refused::invalid_request)
+        read(entry, &mut seen).map_err(ResourceError::invalid_request)
     });
-    let checked: Vec<Result<Vec<Change>, Refused>> = checked.collect();
+    let checked: Vec<Result<Vec<Change>, ResourceError>> = checked.collect();
     let changes = checked.iter().flatten().flatten().filter(|_| !request.validate_only).cloned();
     let changes = changes.collect();
     let committed = commit(broker, call, ApiKey::AlterClientQuotas, changes).await;

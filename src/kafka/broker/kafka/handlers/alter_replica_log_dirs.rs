@@ -21,11 +21,11 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let here = broker.context.data_dir.to_string_lossy();
+    let data_dir_path = broker.context.data_dir.to_string_lossy();
     let mut results = Vec::new();
     for dir in request.dirs {
-        let is_ours = *dir.path == *here;
-        results.extend(dir.topics.into_iter().map(|topic| row(broker, topic, is_ours)));
+        let is_local_dir = *dir.path == *data_dir_path;
+        results.extend(dir.topics.into_iter().map(|topic| row(broker, topic, is_local_dir)));
     }
     AlterReplicaLogDirsResponse { results, ..Default::default() }
 }
@@ -33,11 +33,11 @@ pub(in crate::kafka) async fn handle(
 fn row(
     broker: &Broker,
     topic: AlterReplicaLogDirTopic,
-    is_ours: bool,
+    is_local_dir: bool,
 ) -> AlterReplicaLogDirTopicResult {
     let partitions = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
         partition_index: *index,
-        error_code: check_move(broker, &topic.name, *index, is_ours),
+        error_code: check_move(broker, &topic.name, *index, is_local_dir),
         ..Default::default()
     });
     AlterReplicaLogDirTopicResult {
@@ -47,14 +47,14 @@ fn row(
     }
 }
 
-fn check_move(broker: &Broker, name: &str, index: PartitionIndex, is_ours: bool) -> ErrorCode {
-    if !is_ours {
+fn check_move(broker: &Broker, name: &str, index: PartitionIndex, is_local_dir: bool) -> ErrorCode {
+    if !is_local_dir {
         return ErrorCode::LogDirNotFound;
     }
     let image = broker.context.metadata.image();
-    match topics::hosted_by_name(&broker.context, &image, name, index) {
+    match topics::local_replica_by_name(&broker.context, &image, name, index) {
         Ok(_) => ErrorCode::None,
-        // The tool plans moves for replicas that are still to come, and asks again on this code.
+        // The tool plans moves for replicas that do not exist yet, and asks again on this code.
         Err(_) => ErrorCode::ReplicaNotAvailable,
     }
 }

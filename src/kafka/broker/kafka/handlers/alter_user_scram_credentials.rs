@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::access_changes::{applied, check_count, commit, latest, outcome};
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
@@ -31,8 +31,8 @@ pub(in crate::kafka) async fn handle(
         Ok(()) if request.deletions.is_empty() => Ok(applied(broker)),
         Ok(()) => latest(broker).await,
     };
-    let rules = || rules.as_deref().map_err(Refused::clone);
-    let mut users: BTreeMap<&Str, Result<Vec<Change>, Refused>> = BTreeMap::new();
+    let rules = || rules.as_deref().map_err(ResourceError::clone);
+    let mut users: BTreeMap<&Str, Result<Vec<Change>, ResourceError>> = BTreeMap::new();
     let removals = request
         .deletions
         .iter()
@@ -55,15 +55,15 @@ pub(in crate::kafka) async fn handle(
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn refused(code: ErrorCode, message: impl Into<String>) -> Refused {
-    Refused { code, message: message.into() }
+fn refused(code: ErrorCode, message: impl Into<String>) -> ResourceError {
+    ResourceError { code, message: message.into() }
 }
 
-fn unacceptable(message: impl Into<String>) -> Refused {
+fn unacceptable(message: impl Into<String>) -> ResourceError {
     refused(ErrorCode::UnacceptableCredential, message)
 }
 
-fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, Refused> {
+fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, ResourceError> {
     let conflicts = |earlier: &Change| match earlier {
         _ if std::mem::discriminant(earlier) != std::mem::discriminant(&change) => true,
         // A user can join thousands of groups in one request, and repeating one is harmless.
@@ -78,22 +78,22 @@ fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, Refused>
     Ok(changes)
 }
 
-fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, Refused> {
+fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, ResourceError> {
     check_user_name(user).map_err(unacceptable)?;
     ScramMechanism::from_wire(code).ok_or_else(|| {
         refused(ErrorCode::UnsupportedSaslMechanism, format!("unknown SCRAM mechanism {code}"))
     })
 }
 
-fn membership(user: &str, group: &[u8]) -> Result<Membership, Refused> {
+fn membership(user: &str, group: &[u8]) -> Result<Membership, ResourceError> {
     let group = str::from_utf8(group).map_err(|_| "the group's name is not UTF-8".to_owned());
-    let group = group.map_err(Refused::invalid_request)?;
+    let group = group.map_err(ResourceError::invalid_request)?;
     let membership = Membership { user: user.to_owned(), group: group.to_owned() };
-    membership.check().map_err(Refused::invalid_request)?;
+    membership.check().map_err(ResourceError::invalid_request)?;
     Ok(membership)
 }
 
-fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refused> {
+fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, ResourceError> {
     if let Some(group) = item.unknown_tagged_fields.get(MEMBERSHIP_TAG) {
         return membership(&item.name, group).map(Change::RemoveMembership);
     }
@@ -105,7 +105,7 @@ fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refu
     Ok(Change::RemoveCredential { user: item.name.to_string(), mechanism })
 }
 
-fn update(item: &ScramCredentialUpsertion) -> Result<Change, Refused> {
+fn update(item: &ScramCredentialUpsertion) -> Result<Change, ResourceError> {
     if let Some(group) = item.unknown_tagged_fields.get(MEMBERSHIP_TAG) {
         return membership(&item.name, group).map(Change::AddMembership);
     }

@@ -203,7 +203,7 @@ mod tests {
             targets: Default::default(),
             cursors: None,
             connection: Default::default(),
-            can_repeat: false,
+            can_retry: false,
             session: std::sync::Arc::new(purlin_security::access::Session {
                 principal: purlin_security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),

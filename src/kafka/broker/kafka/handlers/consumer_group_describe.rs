@@ -14,11 +14,11 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let open = |response| match response {
+    let extract = |response| match response {
         Response::DescribeConsumerGroup(group) => Some(group),
         _ => None,
     };
-    let missing = |group_id, error_code| DescribedConsumerGroup {
+    let error_row = |group_id, error_code| DescribedConsumerGroup {
         group_id,
         error_code,
         ..Default::default()
@@ -28,8 +28,8 @@ pub(in crate::kafka) async fn handle(
         call,
         request.group_ids,
         Request::DescribeConsumerGroup,
-        open,
-        missing,
+        extract,
+        error_row,
     )
     .await;
     for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {

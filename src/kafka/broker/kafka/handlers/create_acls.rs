@@ -1,7 +1,7 @@
 //! CreateAcls: adds the valid ACLs of a request. Adding one twice is no error (KIP-140).
 
 use super::access_changes::{check_count, commit, outcome, require_authorizer};
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_base::protocol::ApiKey;
@@ -16,7 +16,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let row = |result: &Result<(), Refused>| {
+    let row = |result: &Result<(), ResourceError>| {
         let (error_code, error_message) = outcome(result);
         AclCreationResult { error_code, error_message, ..Default::default() }
     };
@@ -30,7 +30,7 @@ pub(in crate::kafka) async fn handle(
     let committed = commit(broker, call, ApiKey::CreateAcls, changes).await;
     let results = acls.into_iter().map(|acl| match acl {
         Ok(_) => row(&committed),
-        Err(why) => row(&Err(Refused::invalid_request(why))),
+        Err(why) => row(&Err(ResourceError::invalid_request(why))),
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }
 }

@@ -51,7 +51,7 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::ThrottlingQuotaExceeded,
                 Some(mutations::EXCEEDED),
             )),
-            Some(_) => wanted.push(more(topic)),
+            Some(_) => wanted.push(to_more_partitions(topic)),
         }
     }
     if !wanted.is_empty() {
@@ -61,7 +61,7 @@ pub(in crate::kafka) async fn handle(
         }
         rows.extend(create(broker, wanted, request.validate_only).await);
         if !request.validate_only {
-            topics::until_served(&broker.context, &names, deadline).await;
+            topics::wait_until_served(&broker.context, &names, deadline).await;
         }
     }
     CreatePartitionsResponse { results: rows, ..Default::default() }
@@ -74,7 +74,7 @@ fn admit(broker: &Broker, call: &Call, topic: &CreatePartitionsTopic) -> bool {
     })
 }
 
-fn more(topic: &CreatePartitionsTopic) -> MorePartitions {
+fn to_more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
     MorePartitions {
         name: topic.name.as_str().to_owned(),
         count: topic.count,

@@ -72,7 +72,7 @@ pub(in crate::kafka) async fn handle(
         let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
         rows.extend(create(broker, wanted, request.validate_only).await);
         if !request.validate_only {
-            topics::until_served(&broker.context, &names, deadline).await;
+            topics::wait_until_served(&broker.context, &names, deadline).await;
         }
     }
     CreateTopicsResponse { topics: rows, ..Default::default() }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::access_changes::{
     acl_filter, check_count, commit, latest, outcome, require_authorizer, selects,
 };
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_base::protocol::messages::delete_acls::{
@@ -17,7 +17,7 @@ use purlin_base::protocol::messages::delete_acls::{
 use purlin_base::protocol::{ApiKey, Str};
 use purlin_security::access::{Acl, Change};
 
-type Matches = Result<Vec<Arc<Acl>>, Refused>;
+type Matches = Result<Vec<Arc<Acl>>, ResourceError>;
 
 /// Handles the request.
 pub(in crate::kafka) async fn handle(
@@ -36,7 +36,7 @@ async fn delete(
     broker: &Broker,
     call: &Call,
     filters: &[DeleteAclsFilter],
-) -> Result<Vec<Matches>, Refused> {
+) -> Result<Vec<Matches>, ResourceError> {
     require_authorizer(broker)?;
     check_count(filters.len())?;
     let rules = latest(broker).await?;

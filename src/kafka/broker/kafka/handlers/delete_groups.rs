@@ -14,13 +14,13 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let open = |response| match response {
+    let extract = |response| match response {
         Response::DeleteGroup(group) => Some(group),
         _ => None,
     };
     let names = request.groups_names;
-    let missing = DeletedGroup::new;
+    let error_row = DeletedGroup::new;
     let results =
-        groups::request_each(broker, call, names, Request::DeleteGroup, open, missing).await;
+        groups::request_each(broker, call, names, Request::DeleteGroup, extract, error_row).await;
     DeleteGroupsResponse { results, ..Default::default() }
 }

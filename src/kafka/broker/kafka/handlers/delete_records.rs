@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn handle(
     let mut checks = Vec::new();
     for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
         let checked = partitions.iter().map(|requested| check(broker, &image, name, requested));
-        checks.push(join_all(checked.map(|checked| released(broker, checked, deadline))));
+        checks.push(join_all(checked.map(|checked| wait_for_dead_letter_holds(broker, checked, deadline))));
     }
     let checked = join_all(checks).await;
     let mut valid: Vec<_> = checked.iter().flatten().flatten().collect();
@@ -53,12 +53,12 @@ pub(in crate::kafka) async fn handle(
     let unsaved =
         &UnsavedRecords::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
     valid.retain(|deletion| unsaved.refusal(deletion.partition.topic_id()).is_none());
-    let decided = decide(broker, &image, &valid, deadline).await;
+    let commit_result = commit_log_starts(broker, &image, &valid, deadline).await;
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
         join_all(topic.partitions.iter().zip(checked).map(move |(requested, checked)| async move {
             let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
             let deleted = match (checked, id.and_then(|id| unsaved.refusal(id))) {
-                (Ok(deletion), None) => delete(broker, call, deletion, decided, deadline).await,
+                (Ok(deletion), None) => delete(broker, call, deletion, commit_result, deadline).await,
                 (Err(code), _) | (_, Some(code)) => Err(code),
             };
             let (error_code, low_watermark) = match deleted {
@@ -126,14 +126,14 @@ fn check(
         return Err(ErrorCode::PolicyViolation);
     }
     let partition =
-        topics::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
+        topics::local_replica_by_name(&broker.context, image, name, requested.partition_index)?;
     let deletion = partition.history().check_deletion(requested.offset);
     let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;
     Ok(Deletion { partition, upto, leader_epoch })
 }
 
 /// Waits until no share group needs a dead letter among the records.
-async fn released(
+async fn wait_for_dead_letter_holds(
     broker: &Broker,
     checked: Result<Deletion, ErrorCode>,
     deadline: Instant,
@@ -146,7 +146,7 @@ async fn released(
 }
 
 /// Commits the new log starts, so that no later leader serves the records again.
-async fn decide(
+async fn commit_log_starts(
     broker: &Broker,
     image: &Image,
     deletions: &[&Deletion],
@@ -173,20 +173,20 @@ async fn delete(
     broker: &Broker,
     call: &Call,
     deletion: Deletion,
-    decided: Result<(), ErrorCode>,
+    commit_result: Result<(), ErrorCode>,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let context = &broker.context;
     let code = |error| errors::partition_code(&error);
     let partition = &deletion.partition;
     let wanted = deletion.upto;
-    decided?;
+    commit_result?;
     // The controller skips the decision of a deposed leader.
     let bounds = deletion.bounds(&context.metadata.image());
     let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
     partition.history().set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
-    let adopting = Arc::clone(partition);
-    spawn::blocking("delete records", move || adopting.history().adopt_log_start()).await;
+    let task_partition = Arc::clone(partition);
+    spawn::blocking("delete records", move || task_partition.history().adopt_log_start()).await;
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {

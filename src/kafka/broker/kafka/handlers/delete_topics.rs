@@ -88,7 +88,7 @@ pub(in crate::kafka) async fn handle(
         } else {
             return true;
         };
-        let (name, topic) = described(selector);
+        let (name, topic) = name_and_state(selector);
         rows.push(failed(name, &topic, code, message));
         false
     });
@@ -115,10 +115,10 @@ async fn save_and_delete(
     let topics = selectors.iter().filter_map(|selector| find(&image, selector));
     let removals = topics.flat_map(Removal::of_topic).collect();
     let unsaved = UnsavedRecords::after_saving(broker, removals, timeout_ms, keeps_unsaved).await;
-    let now = broker.context.metadata.image();
+    let current_image = broker.context.metadata.image();
     selectors.retain(|selector| {
         let Some(Topic { id, name, .. }) = find(&image, selector) else { return true };
-        let refusal = match find(&now, selector) {
+        let refusal = match find(&current_image, selector) {
             // A newer topic of the same name is not the one that the caller meant.
             Some(successor) if successor.id != *id => {
                 Some((ErrorCode::UnknownTopicOrPartition, "it was deleted meanwhile".to_owned()))
@@ -153,7 +153,7 @@ pub(in crate::kafka) fn selector(topic: &DeleteTopicState) -> Option<TopicSelect
     }
 }
 
-fn described(selector: &TopicSelector) -> (Option<Str>, DeleteTopicState) {
+fn name_and_state(selector: &TopicSelector) -> (Option<Str>, DeleteTopicState) {
     let mut topic = DeleteTopicState::default();
     match selector {
         TopicSelector::Name(name) => topic.name = Some(Str::from(name.as_str())),
@@ -186,7 +186,7 @@ async fn delete(broker: &Broker, selectors: Vec<TopicSelector>) -> Vec<Deletable
             let code = errors::metadata_code(&error);
             let message = error.to_string();
             let row = |selector| {
-                let (name, topic) = described(selector);
+                let (name, topic) = name_and_state(selector);
                 failed(name, &topic, code, &message)
             };
             selectors.iter().map(row).collect()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::access_changes::{applied, outcome};
-use super::resources::Refused;
+use super::resources::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_base::protocol::Str;
@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    let filter = read(&request.components).map_err(Refused::invalid_request);
+    let filter = read(&request.components).map_err(ResourceError::invalid_request);
     let (error_code, error_message) = outcome(&filter);
     let entries = filter.ok().map(|filter| list(&applied(broker), &filter, request.strict));
     DescribeClientQuotasResponse { error_code, error_message, entries, ..Default::default() }
@@ -59,10 +59,10 @@ fn list(rules: &Rules, filter: &Filter, is_strict: bool) -> Vec<EntryData> {
             (Some(_), None) => false,
         })
     };
-    let mut found: BTreeMap<&Entity, Vec<ValueData>> = BTreeMap::new();
+    let mut values_by_entity: BTreeMap<&Entity, Vec<ValueData>> = BTreeMap::new();
     for (entity, kind, rate) in rules.quotas().filter(|(entity, ..)| matches(entity)) {
         let key = Str::from_static(kind.key());
-        found.entry(entity).or_default().push(ValueData {
+        values_by_entity.entry(entity).or_default().push(ValueData {
             key,
             value: rate.get(),
             ..Default::default()
@@ -73,7 +73,7 @@ fn list(rules: &Rules, filter: &Filter, is_strict: bool) -> Vec<EntryData> {
         entity_name: name.map(Str::from),
         ..Default::default()
     };
-    let entries = found.into_iter().map(|(entity, values)| EntryData {
+    let entries = values_by_entity.into_iter().map(|(entity, values)| EntryData {
         entity: entity.parts().map(part).collect(),
         values,
         ..Default::default()

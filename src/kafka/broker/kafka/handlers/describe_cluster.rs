@@ -6,7 +6,7 @@
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only::Mode;
+use crate::kafka::read_only::ReadOnlyMode;
 use crate::kafka::view::{NodeAddress, View};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::describe_cluster::{
@@ -39,7 +39,7 @@ pub(in crate::kafka) async fn handle(
         _ => describe(view, &request, None),
     };
     if request.endpoint_type == BROKERS
-        && let Some(addresses) = Mode::of(broker, call).and_then(|mode| mode.brokers(view))
+        && let Some(addresses) = ReadOnlyMode::of(broker, call).and_then(|mode| mode.brokers(view))
     {
         let rows = addresses.into_iter().map(|address| {
             let is_fenced = !image.is_alive(address.node_id);
@@ -86,11 +86,11 @@ fn describe(
             }
             (brokers, view.controller())
         }
-        (CONTROLLERS, Some(voters)) if !voters.contains(&view.here) => {
+        (CONTROLLERS, Some(voters)) if !voters.contains(&view.local_node) => {
             let names: Vec<String> = voters.iter().map(ToString::to_string).collect();
             return refuse(
                 ErrorCode::MismatchedEndpointType,
-                format!("node {} does not vote; ask one of {}", view.here, names.join(", ")),
+                format!("node {} does not vote; ask one of {}", view.local_node, names.join(", ")),
             );
         }
         (CONTROLLERS, Some(voters)) => {

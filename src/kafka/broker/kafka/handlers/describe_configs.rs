@@ -3,11 +3,11 @@
 mod in_force;
 
 use super::estimates::{ROW_BYTES, TEXT_WEIGHT};
-use super::resources::{self, Refused, Target, loggers, named};
+use super::resources::{self, ResourceError, Target, loggers, named};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::context::Context;
-use crate::kafka::read_only::Mode;
+use crate::kafka::read_only::ReadOnlyMode;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.context.metadata.image();
-    let is_outdated = Mode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
+    let is_outdated = ReadOnlyMode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
     let trim = |mut row: DescribeConfigsResourceResult| {
         if !request.include_synonyms {
             row.synonyms = Vec::new();
@@ -144,10 +144,10 @@ pub(super) fn resource_bytes(
     copies * (count * ROW_BYTES + values * TEXT_WEIGHT) + documentation * TEXT_WEIGHT
 }
 
-fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, Refused> {
-    let here = context.node_id;
-    let standard = |kind, name: &str| resources::described_resource(kind, name, here);
-    resources::target(requested.resource_type, &requested.resource_name, here, standard)
+fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, ResourceError> {
+    let local_node = context.node_id;
+    let standard = |kind, name: &str| resources::described_resource(kind, name, local_node);
+    resources::target(requested.resource_type, &requested.resource_name, local_node, standard)
 }
 
 /// Whether the request asks for this config. Without keys, it asks for all but the hidden ones.
@@ -162,7 +162,7 @@ fn rows(
     context: &Context,
     image: &Image,
     requested: &DescribeConfigsResource,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
+) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
     Ok(match target(context, requested)? {
         Target::Standard(resource) => {
             entries(context, image, resource)?.into_iter().map(row).collect()
@@ -176,14 +176,14 @@ fn entries(
     context: &Context,
     image: &Image,
     resource: ConfigResource,
-) -> Result<Vec<ConfigEntry>, Refused> {
+) -> Result<Vec<ConfigEntry>, ResourceError> {
     let statics = context.statics();
     let layers = |topic| image.config_layers(topic, context.node_id, &statics);
     match resource {
         ConfigResource::Topic(name) => {
             let topic = image.topic_by_name(name.as_str()).ok_or_else(|| {
                 let message = format!("there is no topic '{name}'");
-                Refused { code: ErrorCode::UnknownTopicOrPartition, message }
+                ResourceError { code: ErrorCode::UnknownTopicOrPartition, message }
             })?;
             let mut entries =
                 image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic());

@@ -14,14 +14,14 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let open = |response| match response {
+    let extract = |response| match response {
         Response::DescribeGroup(group) => Some(group),
         _ => None,
     };
-    let missing =
+    let error_row =
         |group_id, error_code| DescribedGroup { group_id, error_code, ..Default::default() };
     let mut groups =
-        groups::request_each(broker, call, request.groups, Request::DescribeGroup, open, missing)
+        groups::request_each(broker, call, request.groups, Request::DescribeGroup, extract, error_row)
             .await;
     for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
         group.authorized_operations = groups::operations(request.include_authorized_operations);

@@ -53,13 +53,13 @@ fn producers(
     index: PartitionIndex,
 ) -> Result<Vec<ActiveProducer>, ErrorCode> {
     TopicName::new(name).map_err(|_| ErrorCode::InvalidTopicException)?;
-    let partition = topics::hosted_by_name(&broker.context, image, name, index)?;
+    let partition = topics::local_replica_by_name(&broker.context, image, name, index)?;
     match partition.producers() {
         // `kafka-transactions --broker-id` asks followers too, to find a replica that differs.
         Err(Error::NotLeader) => {
             partition.inspect_log(|log| Some(log.producers())).ok_or(ErrorCode::NotLeaderOrFollower)
         }
-        found => found.map_err(|error| errors::partition_code(&error)),
+        result => result.map_err(|error| errors::partition_code(&error)),
     }
 }
 

@@ -81,10 +81,10 @@ fn describe(image: &Image, quorum: &Quorum) -> DescribeQuorumResponse {
         partitions: vec![partition],
         ..Default::default()
     };
-    let everybody = quorum.voters.iter().chain(&quorum.learners);
+    let all_replicas = quorum.voters.iter().chain(&quorum.learners);
     DescribeQuorumResponse {
         topics: vec![topic],
-        nodes: everybody.filter_map(|replica| node(image, replica.node_id)).collect(),
+        nodes: all_replicas.filter_map(|replica| node(image, replica.node_id)).collect(),
         ..Default::default()
     }
 }

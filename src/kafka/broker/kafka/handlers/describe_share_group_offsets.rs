@@ -23,7 +23,7 @@ pub(in crate::kafka) async fn handle(
     let shares = broker.context.coordinators.shares();
     let mut response = DescribeShareGroupOffsetsResponse::default();
     let mut budget = ResponseBudget::new(broker);
-    for (done, requested) in request.groups.into_iter().enumerate() {
+    for (handled_count, requested) in request.groups.into_iter().enumerate() {
         let progress = match budget.check() {
             Ok(()) => {
                 groups::with_quorum(
@@ -46,7 +46,7 @@ pub(in crate::kafka) async fn handle(
         }
         budget.take(&row, call.version);
         response.groups.push(row);
-        groups::yield_periodically(done).await;
+        groups::yield_periodically(handled_count).await;
     }
     response
 }
@@ -89,7 +89,7 @@ fn topics(
                 ..Default::default()
             });
         }
-        rows.sort_dyn_by(|one, other| one.topic_name.cmp(&other.topic_name));
+        rows.sort_dyn_by(|left, right| left.topic_name.cmp(&right.topic_name));
         return rows;
     };
     for topic in topics {

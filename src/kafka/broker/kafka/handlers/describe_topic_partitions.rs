@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn handle(
     let image = broker.context.metadata.image();
     let mut wanted: BTreeSet<&str> = if request.topics.is_empty() {
         let all = image.topics().map(|topic| topic.name.as_str());
-        all.filter(|name| call.access.sees_topic(name)).collect_tree()
+        all.filter(|name| call.access.may_list_topic(name)).collect_tree()
     } else {
         request.topics.iter().map(|topic| &*topic.name).collect_tree()
     };
@@ -100,7 +100,7 @@ fn page(
         }
         let Some(topic) = view.image.topic_by_name(name) else {
             if !all {
-                topics.push(unknown(name));
+                topics.push(unknown_topic_row(name));
             }
             continue;
         };
@@ -112,7 +112,7 @@ fn page(
             .collect();
         remaining -= partitions.len();
         let end = first.0.max(0) as usize + partitions.len();
-        topics.push(found(topic, partitions));
+        topics.push(topic_row(topic, partitions));
         if end < topic.partition_count() {
             next_cursor = Some(Cursor {
                 topic_name: Str::from(*name),
@@ -125,7 +125,7 @@ fn page(
     DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() }
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn unknown_topic_row(name: &str) -> DescribeTopicPartitionsResponseTopic {
     let error_code = if TopicName::new(name).is_ok() {
         ErrorCode::UnknownTopicOrPartition
     } else {
@@ -140,7 +140,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
     }
 }
 
-fn found(
+fn topic_row(
     topic: &Topic,
     partitions: Vec<DescribeTopicPartitionsResponsePartition>,
 ) -> DescribeTopicPartitionsResponseTopic {

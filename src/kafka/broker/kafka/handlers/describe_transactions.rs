@@ -17,16 +17,16 @@ pub(in crate::kafka) async fn handle(
 ) -> DescribeTransactionsResponse {
     let mut response = DescribeTransactionsResponse::default();
     let mut budget = ResponseBudget::new(broker);
-    for (done, transactional_id) in request.transactional_ids.into_iter().enumerate() {
-        let found = match budget.check() {
+    for (handled_count, transactional_id) in request.transactional_ids.into_iter().enumerate() {
+        let result = match budget.check() {
             Ok(()) => describe(broker, &transactional_id).await,
             Err(error) => Err(error),
         };
         let failed = |error_code| TransactionState { error_code, ..Default::default() };
-        let row = TransactionState { transactional_id, ..found.unwrap_or_else(failed) };
+        let row = TransactionState { transactional_id, ..result.unwrap_or_else(failed) };
         budget.take(&row, call.version);
         response.transaction_states.push(row);
-        groups::yield_periodically(done).await;
+        groups::yield_periodically(handled_count).await;
     }
     response
 }

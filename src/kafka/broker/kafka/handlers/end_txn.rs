@@ -20,14 +20,14 @@ pub(in crate::kafka) async fn handle(
         commit: request.committed,
         bumps_epoch: call.version >= EPOCH_BUMP_SINCE,
     };
-    match transactions::operate(broker, call, &request.transactional_id, operation).await {
+    match transactions::run_operation(broker, call, &request.transactional_id, operation).await {
         Ok(next) => EndTxnResponse {
             producer_id: next.id,
             producer_epoch: next.epoch,
             ..Default::default()
         },
         Err(error) => {
-            let error_code = transactions::fenced_as(error, call.version >= FENCED_SINCE);
+            let error_code = transactions::fenced_error_for_client(error, call.version >= FENCED_SINCE);
             EndTxnResponse { error_code, ..Default::default() }
         }
     }

@@ -1,9 +1,9 @@
 //! The memory of the responses that grow with the stored state: one function for each `estimated`
 //! row of the API table.
 //!
-//! An estimate runs before the request has a turn, so it builds nothing and copies no state. It
-//! first removes repeated names, which Kafka would answer again. A response that turns out larger
-//! than its estimate is charged as a `measured` one is.
+//! An estimate runs before the request has a builder thread, so it builds nothing and copies no
+//! state. It first removes repeated names, which Kafka would answer again. A response that turns
+//! out larger than its estimate is charged as a `measured` one is.
 
 use super::describe_configs::{merge_repeats, resource_bytes};
 use super::repeats::{NamedPartitions, keep_first};
@@ -128,7 +128,7 @@ pub(in crate::kafka) fn describe_producers(
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             rows += 1;
-            if let Ok(hosted) = topics::hosted_by_name(&broker.context, &image, &topic.name, *index)
+            if let Ok(hosted) = topics::local_replica_by_name(&broker.context, &image, &topic.name, *index)
             {
                 rows += hosted.inspect_log(|log| log.producer_state().memory()).0;
             }
@@ -166,9 +166,9 @@ pub(in crate::kafka) fn describe_acls(
     _: &Call,
     request: &mut DescribeAclsRequest,
 ) -> usize {
-    let is_narrow = request.resource_name_filter.is_some() || request.principal_filter.is_some();
+    let has_filter = request.resource_name_filter.is_some() || request.principal_filter.is_some();
     let count = broker.context.metadata.image().state().access().acls().len();
-    count * if is_narrow { VISIT_BYTES } else { NAMED_ROW_BYTES }
+    count * if has_filter { VISIT_BYTES } else { NAMED_ROW_BYTES }
 }
 
 pub(in crate::kafka) fn describe_client_quotas(
@@ -210,7 +210,7 @@ pub(in crate::kafka) fn offset_fetch(
             named
                 .entry(group.group_id.clone())
                 .or_default()
-                .requests_more(&mut group.topics, |topic| {
+                .retain_new_partitions(&mut group.topics, |topic| {
                     ((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes)
                 })
         });
@@ -254,7 +254,7 @@ pub(in crate::kafka) fn describe_share_group_offsets(
     let mut named: HashMap<Str, NamedPartitions<Str>> = HashMap::new();
     request.groups.retain_mut(|group| {
         let named = named.entry(group.group_id.clone()).or_default();
-        named.requests_more(&mut group.topics, |topic| {
+        named.retain_new_partitions(&mut group.topics, |topic| {
             (topic.topic_name.clone(), &mut topic.partitions)
         })
     });

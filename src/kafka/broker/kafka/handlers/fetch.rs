@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
-    PartitionKey, PartitionRequest, Plan, ResponseSummary, SessionRequest, SessionResponse,
+    PartitionKey, PartitionRequest, FetchPlan, ResponseSummary, SessionRequest, SessionResponse,
     TopicRef,
 };
-use crate::kafka::fetch_watch::Due;
+use crate::kafka::fetch_watch::DuePartitions;
 use crate::kafka::metrics::Metrics;
 use crate::kafka::outcome::Outcome;
 use crate::kafka::view::NodeAddress;
@@ -43,7 +43,7 @@ mod pass;
 mod preferred_replica;
 mod read;
 
-use pass::Pass;
+use pass::FetchPass;
 use read::{Limits, Reader};
 
 /// First version that names topics by id.
@@ -52,9 +52,9 @@ const TOPIC_IDS_SINCE: i16 = 13;
 const REPLICA_STATE_SINCE: i16 = 15;
 /// Time that a fetch waits for memory when it asked for no wait itself.
 const MEMORY_WAIT_MIN: Duration = Duration::from_secs(1);
-/// Time after which a waiting fetch with a rack looks for what no partition announces, such as that
-/// this follower has left the ISR.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Time after which a waiting fetch with a rack checks for changes that no partition signals, such
+/// as that this follower has left the ISR.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Kafka's replica id for a tool that inspects one replica, however far behind that is.
 const DEBUGGING_CONSUMER: NodeId = NodeId(-2);
 
@@ -72,9 +72,9 @@ pub(in crate::kafka) async fn handle(
     });
     broker.context.roles().hold(roles).await;
     let session = session_request(call, &request);
-    let begun = broker.sessions.begin(session);
+    let plan_result = broker.sessions.begin(session);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
-    let mut plan = match begun {
+    let mut plan = match plan_result {
         Ok(plan) => plan,
         Err(error) => {
             let error_code = errors::session_code(error);
@@ -83,7 +83,7 @@ pub(in crate::kafka) async fn handle(
         }
     };
     if call.version >= TOPIC_IDS_SINCE && plan.has_session() {
-        note_names(broker, &request, &plan);
+        record_topic_names(broker, &request, &plan);
     }
     let (mut rows, lease) = if is_replica(call.version, &request) {
         (refuse_replica(broker, &mut plan), None)
@@ -93,8 +93,8 @@ pub(in crate::kafka) async fn handle(
     if request.unknown_tagged_fields.get(COPIER_TAG).is_some() {
         add_partition_counts(broker, &mut rows);
     }
-    let (response, rests) = respond(broker, call, plan, rows);
-    Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(&response, lease, rests))
+    let (response, remaining_parts) = respond(broker, call, plan, rows);
+    Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(&response, lease, remaining_parts))
 }
 
 /// Tells a copier each topic's partition count. This must follow the read, so that no returned
@@ -114,12 +114,12 @@ fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
 
 /// Remembers the topics' names, so that the session can distinguish a deleted topic from one that
 /// it never knew, as Kafka's does.
-fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
+fn record_topic_names(broker: &Broker, request: &FetchRequest, plan: &FetchPlan) {
     let image = broker.context.metadata.image();
     for topic in &request.topics {
         let Some(known) = image.topic_by_id(topic.topic_id) else { continue };
         for partition in &topic.partitions {
-            plan.watch.note_name((TopicRef::Id(topic.topic_id), partition.partition), &known.name);
+            plan.watch.record_topic_name((TopicRef::Id(topic.topic_id), partition.partition), &known.name);
         }
     }
     // An incremental request may add and forget the same partition. A full one forgets nothing.
@@ -143,7 +143,8 @@ struct Row {
     backlog: Option<usize>,
     /// Whether its records have yet to come from the bucket.
     is_loading: bool,
-    /// The replica that was read, and its change count before the read. Watching it takes this.
+    /// The replica that was read, and its change count before the read. Both are needed to watch it
+    /// for changes.
     source: Option<(Arc<Partition>, ChangeCount)>,
 }
 
@@ -211,13 +212,13 @@ impl Row {
         self.record_bytes() == 0 && self.backlog.is_none() && !self.is_urgent()
     }
 
-    fn seen(&self) -> ResponseSummary {
+    fn summary(&self) -> ResponseSummary {
         ResponseSummary {
             high_watermark: self.data.high_watermark,
             log_start_offset: self.data.log_start_offset,
             has_records: self.record_bytes() > 0,
             has_error: self.data.error_code.is_err(),
-            has_news: self.diverges() || self.is_redirect(),
+            has_divergence_or_redirect: self.diverges() || self.is_redirect(),
         }
     }
 }
@@ -272,9 +273,9 @@ fn replica_id(version: i16, request: &FetchRequest) -> NodeId {
     }
 }
 
-fn refuse_replica(broker: &Broker, plan: &mut Plan) -> Vec<(PartitionKey, Row)> {
+fn refuse_replica(broker: &Broker, plan: &mut FetchPlan) -> Vec<(PartitionKey, Row)> {
     plan.watch.take_due(None);
-    plan.wanted.extend(broker.sessions.select(plan, &Due::All));
+    plan.wanted.extend(broker.sessions.select(plan, &DuePartitions::All));
     let refuse = |(key, _): &(PartitionKey, PartitionRequest)| {
         // Kafka gives the same error to a replica that is not authorised to be one.
         (key.clone(), Row::failed(key, ErrorCode::TopicAuthorizationFailed))
@@ -287,7 +288,7 @@ async fn fetch(
     broker: &Broker,
     call: &Call,
     request: &FetchRequest,
-    plan: &mut Plan,
+    plan: &mut FetchPlan,
 ) -> (Vec<(PartitionKey, Row)>, Option<Lease>) {
     let config = &broker.context.config;
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(config.fetch_bytes_max());
@@ -316,11 +317,11 @@ async fn fetch(
     let memory_deadline = deadline.max(Instant::now() + MEMORY_WAIT_MIN);
     let limits = Limits { bytes_max, is_over_quota: quota_bytes == 0, memory_deadline };
 
-    let mut pass = Pass::new(plan);
+    let mut pass = FetchPass::new(plan);
     pass.read(&reader, &limits).await;
-    pass.refer_idle(&reader);
+    pass.refer_idle_partitions(&reader);
     let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
-    let yields = is_long && !read_only::is_without_quorum(broker);
+    let ends_without_quorum = is_long && !read_only::is_without_quorum(broker);
     let load_deadline = Instant::now() + Duration::from_millis(tiered_storage::FETCH_WAIT_MS);
     loop {
         // A client that asks for no wait would otherwise spin until the download ends.
@@ -331,13 +332,13 @@ async fn fetch(
         }
         let until = match pass.watch() {
             true if rack.is_empty() => deadline,
-            true => deadline.min(Instant::now() + LOOK_EVERY),
+            true => deadline.min(Instant::now() + RECHECK_INTERVAL),
             false => deadline.min(Instant::now() + topics::UNWATCHED_POLL_INTERVAL),
         };
         tokio::select! {
             biased;
             _ = timeout_at(until, pass.changed()) => {}
-            () = read_only::quorum_lost(broker), if yields => break,
+            () = read_only::quorum_lost(broker), if ends_without_quorum => break,
         }
         pass.read(&reader, &limits).await;
     }
@@ -353,21 +354,21 @@ async fn fetch(
 fn respond(
     broker: &Broker,
     call: &Call,
-    plan: Plan,
+    plan: FetchPlan,
     rows: Vec<(PartitionKey, Row)>,
 ) -> (FetchResponse, Vec<Vec<Part>>) {
     let SessionResponse { session_id, error, partitions } =
-        broker.sessions.finish(plan, rows, Row::seen);
+        broker.sessions.finish(plan, rows, Row::summary);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut record_bytes = 0;
-    let has_rests = partitions.iter().any(|(_, row)| !row.rest.is_empty());
-    let mut rests = Vec::new();
+    let has_remaining_parts = partitions.iter().any(|(_, row)| !row.rest.is_empty());
+    let mut remaining_parts = Vec::new();
     let mut rows = partitions.into_iter();
     while let Some(((topic, _), _)) = rows.as_slice().first() {
-        let same = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
-        let count = same.clone().count();
-        let bytes = same.map(|(_, row)| row.record_bytes()).sum();
+        let topic_rows = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
+        let count = topic_rows.clone().count();
+        let bytes = topic_rows.map(|(_, row)| row.record_bytes()).sum();
         record_bytes += bytes;
         count_fetched(broker, topic, bytes);
         let mut response = new_topic(topic);
@@ -385,8 +386,8 @@ fn respond(
                 });
             }
             response.partitions.push(row.data);
-            if has_rests {
-                rests.push(row.rest);
+            if has_remaining_parts {
+                remaining_parts.push(row.rest);
             }
         }
         responses.push(response);
@@ -402,7 +403,7 @@ fn respond(
         node_endpoints,
         ..Default::default()
     };
-    (response, rests)
+    (response, remaining_parts)
 }
 
 fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {

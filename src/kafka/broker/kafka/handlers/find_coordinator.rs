@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::transactions;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only::{self, Mode};
+use crate::kafka::read_only::{self, ReadOnlyMode};
 use crate::kafka::topics;
 use crate::kafka::view::{NodeAddress, View};
 use crate::limits::GROUP_TOPIC_WAIT_MS;
@@ -37,28 +37,28 @@ pub(in crate::kafka) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
-    let turn = Mode::of(broker, call).filter(Mode::is_without_quorum).map(|mode| mode.next_turn());
-    if key_type == GROUP && turn.is_none() {
+    let rotation = ReadOnlyMode::of(broker, call).filter(ReadOnlyMode::is_without_quorum).map(|mode| mode.next_rotation());
+    if key_type == GROUP && rotation.is_none() {
         ensure_topic(broker).await;
-    } else if key_type == TRANSACTION && turn.is_none() {
+    } else if key_type == TRANSACTION && rotation.is_none() {
         transactions::ensure_topic(broker).await;
     }
-    if turn.is_none() {
-        until_coordinators_know(broker, call, &request).await;
+    if rotation.is_none() {
+        wait_for_coordinator_metadata(broker, call, &request).await;
     }
     if call.version < BATCHED_SINCE {
-        let found = row(broker, call, key_type, request.key, turn);
+        let resolved = row(broker, call, key_type, request.key, rotation);
         return FindCoordinatorResponse {
-            error_code: found.error_code,
-            error_message: found.error_message,
-            node_id: found.node_id,
-            host: found.host,
-            port: found.port,
+            error_code: resolved.error_code,
+            error_message: resolved.error_message,
+            node_id: resolved.node_id,
+            host: resolved.host,
+            port: resolved.port,
             ..Default::default()
         };
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| row(broker, call, key_type, key, turn)).collect();
+    let coordinators = keys.map(|key| row(broker, call, key_type, key, rotation)).collect();
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
@@ -72,7 +72,7 @@ async fn ensure_topic(broker: &Broker) {
     match context.coordinators.ensure_topic().await {
         Ok(()) => {
             let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
-            topics::until_served(context, &[OFFSETS_TOPIC.to_owned()], deadline).await;
+            topics::wait_until_served(context, &[OFFSETS_TOPIC.to_owned()], deadline).await;
         }
         Err(error) => purlin_base::info!(%error, "the offsets topic could not be made yet"),
     }
@@ -80,14 +80,14 @@ async fn ensure_topic(broker: &Broker) {
 
 /// Waits until the coordinators have applied this node's metadata, which may be ahead of theirs. A
 /// node holds a request for its new role only once its own metadata names it.
-async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoordinatorRequest) {
+async fn wait_for_coordinator_metadata(broker: &Broker, call: &Call, request: &FindCoordinatorRequest) {
     let keys = match call.version {
         BATCHED_SINCE.. => &request.coordinator_keys[..],
         _ => std::slice::from_ref(&request.key),
     };
     let mut others = BTreeSet::new();
     for key in keys {
-        others.extend(find(broker, call, request.key_type, key, None).map(|found| found.node_id));
+        others.extend(find(broker, call, request.key_type, key, None).map(|resolved| resolved.node_id));
     }
     others.remove(&broker.context.node_id);
     let metadata = &broker.context.metadata;
@@ -98,14 +98,14 @@ async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoo
     let _ = timeout(Duration::from_millis(METADATA_SUSPICION_MS.unsigned_abs()), all).await;
 }
 
-fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
+fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, rotation: Option<usize>) -> Coordinator {
     let refusal = (key_type == TRANSACTION).then(|| transactions::refusal(call.version, &key));
-    let found = match refusal.flatten() {
+    let resolved = match refusal.flatten() {
         Some((code, message)) => Err((code, Str::from(message))),
-        None => find(broker, call, key_type, &key, turn)
+        None => find(broker, call, key_type, &key, rotation)
             .map_err(|code| (code, Str::from_static(code.message()))),
     };
-    match found {
+    match resolved {
         Ok(address) => Coordinator {
             key,
             node_id: address.node_id,
@@ -125,14 +125,14 @@ fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>
     }
 }
 
-/// The address of the coordinator of `key`. `turn` is set without a quorum: any other replica may
-/// be the coordinator then, so each is named in turn.
+/// The address of the coordinator of `key`. `rotation` is set without a quorum: any other replica
+/// may be the coordinator then, so each is named in turn.
 fn find(
     broker: &Broker,
     call: &Call,
     key_type: i8,
     key: &str,
-    turn: Option<usize>,
+    rotation: Option<usize>,
 ) -> Result<NodeAddress, ErrorCode> {
     if !KEY_TYPES.contains(&key_type) {
         return Err(ErrorCode::InvalidRequest);
@@ -148,8 +148,8 @@ fn find(
     let view = View::of(context, call, &image);
     let topic = TopicName::new(topic).map_err(|_| unavailable)?;
     let state = image.partition(&TopicPartition::new(topic, index)).ok_or(unavailable)?;
-    let leader = match turn {
-        Some(turn) => read_only::other_replica(state, context.node_id, turn),
+    let leader = match rotation {
+        Some(rotation) => read_only::other_replica(state, context.node_id, rotation),
         None => view.reachable_leader(state).ok(),
     };
     let leader = leader.ok_or(unavailable)?;

@@ -13,7 +13,7 @@ use purlin_coordinator::share::Refusal;
 use purlin_coordinator::{Caller, Error, Request, Response};
 use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 
-/// Groups of one request that are asked for before other tasks get a turn.
+/// The number of groups that one request handles before it yields to other tasks.
 const GROUPS_PER_TURN: usize = 64;
 
 /// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe
@@ -25,7 +25,7 @@ pub(super) fn operations(included: bool) -> i32 {
     if included { GROUP_OPERATIONS } else { i32::MIN }
 }
 
-/// Who calls, as coordinators know it.
+/// Describes the sender of a request for the coordinators.
 pub(super) fn caller(call: &Call) -> Caller {
     Caller {
         version: call.version,
@@ -76,13 +76,13 @@ pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
     if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
 }
 
-/// Asks the coordinator of `group`, and takes the response out of its envelope.
+/// Sends a request to the coordinator of `group`. `extract` unwraps the expected response variant.
 pub(super) async fn send_request<T>(
     broker: &Broker,
     call: &Call,
     group: &str,
     request: Request,
-    open: impl FnOnce(Response) -> Option<T>,
+    extract: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, ErrorCode> {
     if read_only::is_without_quorum(broker) {
         // The group may have moved on with a coordinator in the majority.
@@ -110,7 +110,7 @@ pub(super) async fn send_request<T>(
     // A response of another kind should not occur. If it does, the client looks for the
     // coordinator.
     let response = result.map_err(|error| errors::coordinator_code(&error))?;
-    open(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
+    extract(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
 }
 
 /// Runs a share group's request, unless this node is or becomes cut off from the quorum.
@@ -128,19 +128,20 @@ pub(super) async fn with_quorum<T>(
     }
 }
 
-/// Sends a request for each group in `names`, in turn. `missing` builds the row of one that fails.
+/// Sends a request for each group in `names`, in turn. `error_row` builds the row of one that
+/// fails.
 pub(super) async fn request_each<T: Wire>(
     broker: &Broker,
     call: &Call,
     names: Vec<Str>,
     request: fn(Str) -> Request,
-    open: fn(Response) -> Option<T>,
-    missing: fn(Str, ErrorCode) -> T,
+    extract: fn(Response) -> Option<T>,
+    error_row: fn(Str, ErrorCode) -> T,
 ) -> Vec<T> {
     let describe = |name: Str| async move {
-        Ok(send_request(broker, call, &name, request(name.clone()), open).await?)
+        Ok(send_request(broker, call, &name, request(name.clone()), extract).await?)
     };
-    describe_each(broker, call, names, describe, |name, refusal| missing(name, refusal.code)).await
+    describe_each(broker, call, names, describe, |name, refusal| error_row(name, refusal.code)).await
 }
 
 /// Bounds the size of a response about several groups, since a small request may name many.
@@ -175,8 +176,8 @@ impl ResponseBudget {
 const ROW_BYTES: usize = 128;
 
 /// Gives other tasks a turn every now and then in a loop over many groups.
-pub(super) async fn yield_periodically(done: usize) {
-    if done % GROUPS_PER_TURN == GROUPS_PER_TURN - 1 {
+pub(super) async fn yield_periodically(handled_count: usize) {
+    if handled_count % GROUPS_PER_TURN == GROUPS_PER_TURN - 1 {
         tokio::task::yield_now().await;
     }
 }
@@ -191,7 +192,7 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
 ) -> Vec<T> {
     let mut rows = Vec::with_capacity(names.len());
     let mut budget = ResponseBudget::new(broker);
-    for (done, name) in names.into_iter().enumerate() {
+    for (handled_count, name) in names.into_iter().enumerate() {
         let described = match budget.check() {
             Ok(()) => with_quorum(broker, describe(name.clone())).await,
             Err(code) => Err(code.into()),
@@ -199,7 +200,7 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
         let row = described.unwrap_or_else(|refusal| refused(name, refusal));
         budget.take(&row, call.version);
         rows.push(row);
-        yield_periodically(done).await;
+        yield_periodically(handled_count).await;
     }
     rows
 }

@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs: only the named configs change (KIP-339).
 
-use super::resources::{self, Refused, ResourceRequest};
+use super::resources::{self, ResourceError, ResourceRequest};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use purlin_base::protocol::ErrorCode;
@@ -29,12 +29,12 @@ pub(in crate::kafka) async fn handle(
 }
 
 fn read(requested: AlterConfigsResource) -> ResourceRequest {
-    let changes: Result<Vec<ConfigOp>, Refused> = requested.configs.iter().map(op).collect();
+    let changes: Result<Vec<ConfigOp>, ResourceError> = requested.configs.iter().map(op).collect();
     let change = changes.map(ConfigChange::Incremental);
     ResourceRequest { kind: requested.resource_type, name: requested.resource_name, change }
 }
 
-fn op(config: &AlterableConfig) -> Result<ConfigOp, Refused> {
+fn op(config: &AlterableConfig) -> Result<ConfigOp, ResourceError> {
     let kind = match config.config_operation {
         0 => ConfigOpKind::Set,
         1 => ConfigOpKind::Delete,
@@ -42,7 +42,7 @@ fn op(config: &AlterableConfig) -> Result<ConfigOp, Refused> {
         3 => ConfigOpKind::Subtract,
         other => {
             let message = format!("there is no config operation {other}");
-            return Err(Refused { code: ErrorCode::InvalidRequest, message });
+            return Err(ResourceError { code: ErrorCode::InvalidRequest, message });
         }
     };
     Ok(ConfigOp {

@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn handle(
             ..Default::default()
         },
         Err(error) => InitProducerIdResponse {
-            error_code: transactions::fenced_as(error, call.version >= FENCED_SINCE),
+            error_code: transactions::fenced_error_for_client(error, call.version >= FENCED_SINCE),
             producer_id: ProducerId::NONE,
             producer_epoch: ProducerEpoch::NONE,
             ..Default::default()
@@ -63,7 +63,7 @@ async fn allocate(
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let timeout_ms = request.transaction_timeout_ms;
             let held = knows_id.then_some(held);
-            transactions::operate(broker, call, id, Operation::Init { timeout_ms, held }).await
+            transactions::run_operation(broker, call, id, Operation::Init { timeout_ms, held }).await
         }
     }
 }

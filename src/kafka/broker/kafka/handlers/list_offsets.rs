@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only::{self, Mode};
+use crate::kafka::read_only::{self, ReadOnlyMode};
 use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use crate::kafka::{errors, topics};
 use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
@@ -33,7 +33,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    read_only::settle_session(broker).await;
+    read_only::wait_for_session_outcome(broker).await;
     let roles = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
     });
@@ -53,7 +53,7 @@ pub(in crate::kafka) async fn handle(
     let requested = request
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+        .flat_map(|topic| topic.partitions.iter().map(move |entry| (topic, entry)));
     let image = &*image;
     let times_requested = &times_requested;
     let look_ups = stream::iter(requested).map(|(topic, requested)| async move {
@@ -68,7 +68,7 @@ pub(in crate::kafka) async fn handle(
     });
     // Only requests to the bucket gain from running side by side.
     let has_tiers = (request.topics.iter())
-        .any(|topic| topic.partitions.iter().any(|one| is_tiered(image, &topic.name, one)));
+        .any(|topic| topic.partitions.iter().any(|entry| is_tiered(image, &topic.name, entry)));
     let mut look_ups = look_ups.buffered(if has_tiers { LOOKUPS_MAX } else { 1 }).boxed();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -96,7 +96,7 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
 /// Adds the compaction horizon and tombstones as tagged fields. Backups and keyed sinks use them to
 /// learn whether compaction has overtaken them.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
-    let hosted = topics::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
+    let hosted = topics::local_replica_by_name(&broker.context, image, name, row.partition_index).ok();
     let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };
     if let Some((horizon, tombstones)) =
         partition.history().horizon().zip(partition.history().tombstones())
@@ -138,7 +138,7 @@ async fn look_up(
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition =
-        topics::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
+        topics::local_replica_by_name(&broker.context, image, name, requested.partition_index)?;
     let pools = &broker.hooks.pools;
     let _turn = match spec {
         OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
@@ -156,7 +156,7 @@ async fn look_up(
             partition.lookups().list_local_offset(spec, requested.current_leader_epoch).await;
         return listed.map_err(|error| errors::list_offsets_code(&error, version));
     };
-    if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
+    if let Some(mode) = ReadOnlyMode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         return partition.lookups().list_known_offset(spec, isolation).await.map_err(|error| {
             mode.refer(partition.topic_partition());

@@ -31,7 +31,7 @@ fn moving(
     let Some(named) = &request.topics else {
         return image.topics().filter_map(|topic| ongoing(topic, |_| true)).collect();
     };
-    // Each topic once, however often it is named.
+    // Each topic is listed once, however often it is named.
     let mut wanted: BTreeMap<&str, BTreeSet<PartitionIndex>> = BTreeMap::new();
     for topic in named {
         wanted.entry(&topic.name).or_default().extend(&topic.partition_indexes);

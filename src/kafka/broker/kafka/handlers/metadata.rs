@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::mutations;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only::Mode;
+use crate::kafka::read_only::ReadOnlyMode;
 use crate::kafka::topics::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::kafka::view::View;
 use purlin_admin_api::tags::NO_QUORUM_TAG;
@@ -47,16 +47,16 @@ pub(in crate::kafka) async fn handle(
     // Time spent waiting for memory counts, so that the waits of many queued requests do not add
     // up.
     let timeout = SUSPICION_WAIT.saturating_sub(call.received_at.elapsed());
-    crate::kafka::read_only::settle(broker, call).await;
+    crate::kafka::read_only::wait_for_outage_decision(broker, call).await;
     let context = &broker.context;
     let deadline = Instant::now() + timeout;
-    let mode = Mode::of(broker, call);
-    let turn = mode.as_ref().map_or(0, Mode::next_turn);
+    let mode = ReadOnlyMode::of(broker, call);
+    let rotation = mode.as_ref().map_or(0, ReadOnlyMode::next_rotation);
     let (image, mut topics) = loop {
         let image = context.metadata.image();
         let view = View::of(context, call, &image);
         let topics =
-            Lookup { broker, call, view, mode: mode.as_ref(), turn, version: call.version };
+            Lookup { broker, call, view, mode: mode.as_ref(), rotation, version: call.version };
         let topics = topics.topics(&request);
         // A leader may be gone, and a slightly later response is better than a wrong one.
         let suspected_nodes = context.metadata.suspected_nodes();
@@ -86,7 +86,7 @@ pub(in crate::kafka) async fn handle(
         cluster_authorized_operations,
         ..Default::default()
     };
-    if mode.as_ref().is_some_and(Mode::is_without_quorum)
+    if mode.as_ref().is_some_and(ReadOnlyMode::is_without_quorum)
         && request.unknown_tagged_fields.get(NO_QUORUM_TAG).is_some()
     {
         response.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
@@ -106,7 +106,7 @@ fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
     !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
 }
 
-fn brokers(view: View<'_>, mode: Option<&Mode<'_>>) -> Vec<MetadataResponseBroker> {
+fn brokers(view: View<'_>, mode: Option<&ReadOnlyMode<'_>>) -> Vec<MetadataResponseBroker> {
     let addresses = mode.and_then(|mode| mode.brokers(view)).unwrap_or_else(|| {
         view.brokers_and_departed().into_iter().filter_map(|broker| view.address(broker)).collect()
     });
@@ -122,13 +122,14 @@ fn brokers(view: View<'_>, mode: Option<&Mode<'_>>) -> Vec<MetadataResponseBroke
         .collect()
 }
 
+/// Builds the topic rows of one response.
 struct Lookup<'a> {
     broker: &'a Arc<Broker>,
     call: &'a Call,
     view: View<'a>,
-    mode: Option<&'a Mode<'a>>,
-    /// See [`Mode::next_turn`].
-    turn: usize,
+    mode: Option<&'a ReadOnlyMode<'a>>,
+    /// See [`ReadOnlyMode::next_rotation`].
+    rotation: usize,
     version: i16,
 }
 
@@ -136,11 +137,11 @@ impl Lookup<'_> {
     fn topics(&self, request: &MetadataRequest) -> Vec<MetadataResponseTopic> {
         let named = match &request.topics {
             Some(named) if !named.is_empty() || self.version >= EMPTY_IS_NONE_SINCE => named,
-            // All topics. That never creates any.
+            // A request for all topics never creates any.
             _ => {
                 let all = self.view.image.topics();
-                let visible = all.filter(|topic| self.call.access.sees_topic(topic.name.as_str()));
-                return visible.map(|topic| self.found(topic)).collect();
+                let visible = all.filter(|topic| self.call.access.may_list_topic(topic.name.as_str()));
+                return visible.map(|topic| self.topic_row(topic)).collect();
             }
         };
         if named.iter().any(|topic| self.is_malformed(topic)) {
@@ -151,7 +152,7 @@ impl Lookup<'_> {
         let mut missing = Vec::new();
         let mut rows = Vec::with_capacity(named.len());
         for topic in named {
-            rows.push(self.one(topic, may_create, &mut missing));
+            rows.push(self.lookup_topic(topic, may_create, &mut missing));
         }
         if missing.is_empty() {
             return rows;
@@ -181,7 +182,7 @@ impl Lookup<'_> {
         }
     }
 
-    fn one(
+    fn lookup_topic(
         &self,
         topic: &MetadataRequestTopic,
         may_create: bool,
@@ -191,7 +192,7 @@ impl Lookup<'_> {
         let may_describe = |name: &str| access.may(Operation::Describe, Resource::topic(name));
         if !topic.topic_id.is_zero() {
             let error_code = match self.view.image.topic_by_id(topic.topic_id) {
-                Some(found) if may_describe(found.name.as_str()) => return self.found(found),
+                Some(existing) if may_describe(existing.name.as_str()) => return self.topic_row(existing),
                 Some(_) => ErrorCode::TopicAuthorizationFailed,
                 None => ErrorCode::UnknownTopicId,
             };
@@ -208,8 +209,8 @@ impl Lookup<'_> {
             let denied = failed(topic, ErrorCode::TopicAuthorizationFailed);
             return MetadataResponseTopic { is_internal: false, ..denied };
         }
-        if let Some(found) = self.view.image.topic_by_name(name) {
-            return self.found(found);
+        if let Some(existing) = self.view.image.topic_by_name(name) {
+            return self.topic_row(existing);
         }
         // Internal topics are made by their coordinators, with configs of their own.
         let creates =
@@ -223,18 +224,18 @@ impl Lookup<'_> {
         if creates && !self.broker.context.metadata.image().state().is_topic_name_reserved(name) {
             missing.push(valid);
         }
-        match self.mode.is_some_and(Mode::has_outdated_metadata) {
+        match self.mode.is_some_and(ReadOnlyMode::has_outdated_metadata) {
             true => failed(topic, ErrorCode::LeaderNotAvailable),
             false => failed(topic, ErrorCode::UnknownTopicOrPartition),
         }
     }
 
-    fn found(&self, topic: &Topic) -> MetadataResponseTopic {
+    fn topic_row(&self, topic: &Topic) -> MetadataResponseTopic {
         let rows = topic.partitions().map(|(index, state)| {
             let mut row = partition(self.view, self.version, index, state);
             if let Some(mode) = self.mode
-                && let held = self.broker.context.partitions.by_id(topic.id, index)
-                && let Some(stand_in) = mode.stand_in_leader(state, held.as_deref(), self.turn)
+                && let replica = self.broker.context.partitions.by_id(topic.id, index)
+                && let Some(stand_in) = mode.stand_in_leader(state, replica.as_deref(), self.rotation)
             {
                 (row.error_code, row.leader_id) = (ErrorCode::None, stand_in);
                 row.offline_replicas = mode.offline(state, stand_in);

@@ -12,7 +12,7 @@ use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use purlin_coordinator::{FetchOffsets, Request, Response};
 use std::sync::Arc;
 
@@ -35,11 +35,11 @@ pub(in crate::kafka) async fn handle(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if call.version < BATCHED_SINCE {
-        return one_group(broker, call, request).await;
+        return fetch_single_group(broker, call, request).await;
     }
     let mut results = Vec::with_capacity(request.groups.len());
     let mut budget = ResponseBudget::new(broker);
-    for (done, group) in request.groups.into_iter().enumerate() {
+    for (handled_count, group) in request.groups.into_iter().enumerate() {
         let result = match budget.check() {
             Ok(()) => fetch(broker, call, group, request.require_stable).await,
             // The response is full, so this group gets an error and no rows.
@@ -50,7 +50,7 @@ pub(in crate::kafka) async fn handle(
         };
         budget.take(&result, call.version);
         results.push(result);
-        groups::yield_periodically(done).await;
+        groups::yield_periodically(handled_count).await;
     }
     add_ages(broker, &mut results).await;
     OffsetFetchResponse { groups: results, ..Default::default() }
@@ -71,7 +71,7 @@ async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
             id =
                 id.or_else(|| Some(broker.context.metadata.image().topic_by_name(&topic.name)?.id));
             if let Some(id) = id {
-                offsets.push(((id, row.partition_index), row.committed_offset));
+                offsets.push((PartitionId::new(id, row.partition_index), row.committed_offset));
                 rows.push((row, detail));
             }
         }
@@ -119,13 +119,13 @@ fn failed_group(
     group: OffsetFetchGroup,
     error_code: ErrorCode,
 ) -> OffsetFetchGroupResult {
-    let is_passing =
+    let is_transient =
         matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
     // The rows are bounded by `PARTITIONS_MAX`, as they would be on the coordinator.
     let rows: usize =
         group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum();
     let requested =
-        group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
+        group.topics.filter(|_| is_transient && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
         // If its assignment has changed meanwhile, librdkafka starts from this. With -1 it would
@@ -148,7 +148,7 @@ fn failed_group(
 }
 
 /// Serves the versions before 8, which name a single group.
-async fn one_group(
+async fn fetch_single_group(
     broker: &Broker,
     call: &Call,
     request: OffsetFetchRequest,

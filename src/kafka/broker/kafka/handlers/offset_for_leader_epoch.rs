@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::read_only::Mode;
+use crate::kafka::read_only::ReadOnlyMode;
 use crate::kafka::tiered_storage::FETCH_WAIT_MS;
 use crate::kafka::{errors, topics};
 use purlin_base::protocol::ErrorCode;
@@ -14,7 +14,7 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
-use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use purlin_coordinator::roles::Role;
 use purlin_metadata::Image;
 
@@ -34,8 +34,8 @@ pub(in crate::kafka) async fn handle(
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
-            let found = look_up(broker, call, &image, &topic.topic, requested, deadline).await;
-            partitions.push(row(requested, found));
+            let result = look_up(broker, call, &image, &topic.topic, requested, deadline).await;
+            partitions.push(row(requested, result));
         }
         topics.push(OffsetForLeaderTopicResult {
             partitions,
@@ -48,9 +48,9 @@ pub(in crate::kafka) async fn handle(
 
 fn row(
     requested: &OffsetForLeaderPartition,
-    found: Result<(LeaderEpoch, Offset), ErrorCode>,
+    result: Result<(LeaderEpoch, Offset), ErrorCode>,
 ) -> EpochEndOffset {
-    match found {
+    match result {
         Ok((leader_epoch, end_offset)) => EpochEndOffset {
             partition: requested.partition,
             leader_epoch,
@@ -71,10 +71,10 @@ async fn look_up(
     requested: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let partition = topics::hosted_by_name(&broker.context, image, name, requested.partition)?;
+    let partition = topics::local_replica_by_name(&broker.context, image, name, requested.partition)?;
     if let Some(end) = image
         .state()
-        .upstream_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)
+        .upstream_epoch_end(PartitionId::new(partition.topic_id(), requested.partition), requested.leader_epoch)
     {
         // The epoch is one of the upstream topic. Until the cut-over fixes its end, the response
         // holds only in the leader epoch that the client knows.
@@ -87,7 +87,7 @@ async fn look_up(
             Ok((requested.leader_epoch, end))
         };
     }
-    if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
+    if let Some(mode) = ReadOnlyMode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         let end = partition.lookups().known_epoch_end(requested.leader_epoch);
         // The local end would make a client that is further ahead rewind, and an error would keep

@@ -49,7 +49,7 @@ use purlin_replication::partition::{self, Acks, Appended, Group, Written};
 use purlin_security::access::{Operation, QuotaKind, Resource};
 use redirect::Redirect;
 use std::cmp::Ordering;
-use verify::Verified;
+use verify::TxnVerification;
 
 /// By about this factor, gzip and zstd shrink a batch of text.
 const USUAL_COMPRESSION_RATIO: usize = 8;
@@ -66,6 +66,7 @@ enum Row {
     Failed(ProduceFailure),
 }
 
+/// The results for one topic of a request.
 struct TopicRows {
     name: Str,
     topic_id: TopicId,
@@ -104,8 +105,8 @@ pub(in crate::kafka) async fn handle(
     };
     let image = broker.context.metadata.image();
     let verified = match (accepted, &request.transactional_id) {
-        (Ok(_), Some(_)) => Box::pin(Verified::of(broker, call, &image, &request)).await,
-        _ => Verified::default(),
+        (Ok(_), Some(_)) => Box::pin(TxnVerification::of(broker, call, &image, &request)).await,
+        _ => TxnVerification::default(),
     };
     // The id refers to the frame's buffer, and while that is shared every batch must be copied.
     drop(request.transactional_id);
@@ -185,7 +186,7 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
 
 /// What the appends of one request share.
 struct Appends<'a> {
-    verified: &'a Verified,
+    verified: &'a TxnVerification,
     parts: Parts,
     group: &'a mut Group,
 }
@@ -264,7 +265,7 @@ async fn append(
     let is_replicated =
         || image.partition(name).is_some_and(|partition| partition.replicas.len() > 1);
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
-    let guard = verified.guard(&partition, one_batch(&batch, call.version)?, batch.bytes())?;
+    let guard = verified.guard(&partition, check_single_batch(&batch, call.version)?, batch.bytes())?;
     let has_records = !batch.header().is_ok_and(Keys::is_probe);
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation.filter(|_| has_records) {
@@ -293,9 +294,9 @@ async fn append(
         });
     }
     // A cached batch keeps its whole buffer alive, so a small one is copied out of a large request.
-    let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
+    let is_most_of_request = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
-    let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
+    let batch = if is_most_of_request || parts.needs_no_copy(&batch) { batch } else { batch.detached() };
     let written = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
         true => group
             .append_keyed(&partition, batch, acks, || check_count(broker, name, known_count))?,
@@ -333,7 +334,7 @@ fn check_count(
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's
 /// version allows. What is inside the batch is the log's to check.
-fn one_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceFailure> {
+fn check_single_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceFailure> {
     let invalid = |message: String| ProduceFailure {
         message: Some(message),
         ..ErrorCode::InvalidRecord.into()
@@ -496,26 +497,26 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn one_batch(records: Option<Bytes>, version: i16) -> Result<(), ProduceFailure> {
-        super::one_batch(&records.unwrap_or_default().into(), version).map(drop)
+    fn check_single_batch(records: Option<Bytes>, version: i16) -> Result<(), ProduceFailure> {
+        super::check_single_batch(&records.unwrap_or_default().into(), version).map(drop)
     }
 
     #[test]
     fn trap_3_shape_batch_count_and_magic() {
-        let none = one_batch(None, 9).expect_err("refused");
+        let none = check_single_batch(None, 9).expect_err("refused");
         assert_eq!(none.code, ErrorCode::InvalidRecord);
-        let empty = one_batch(Some(Bytes::new()), 9).expect_err("refused");
+        let empty = check_single_batch(Some(Bytes::new()), 9).expect_err("refused");
         assert_eq!(empty.code, ErrorCode::InvalidRecord);
 
         let mut header = [0u8; BatchHeader::SIZE];
         header[11] = 49;
         header[16] = 2;
-        assert!(one_batch(Some(Bytes::copy_from_slice(&header)), 9).is_ok());
+        assert!(check_single_batch(Some(Bytes::copy_from_slice(&header)), 9).is_ok());
         let two = [header, header].concat();
-        let two = one_batch(Some(Bytes::from(two)), 9).expect_err("two batches");
+        let two = check_single_batch(Some(Bytes::from(two)), 9).expect_err("two batches");
         assert_eq!(two.code, ErrorCode::InvalidRecord);
         header[16] = 1;
-        let old = one_batch(Some(Bytes::copy_from_slice(&header)), 9).expect_err("older format");
+        let old = check_single_batch(Some(Bytes::copy_from_slice(&header)), 9).expect_err("older format");
         assert_eq!(old.code, ErrorCode::InvalidRecord);
     }
 
@@ -526,9 +527,9 @@ mod tests {
         header[16] = 2;
         header[22] = 4;
         let batch = Bytes::copy_from_slice(&header);
-        let old = one_batch(Some(batch.clone()), 6).expect_err("too old");
+        let old = check_single_batch(Some(batch.clone()), 6).expect_err("too old");
         assert_eq!(old.code, ErrorCode::UnsupportedCompressionType);
-        assert!(one_batch(Some(batch), 7).is_ok());
+        assert!(check_single_batch(Some(batch), 7).is_ok());
     }
 
     #[test]
@@ -539,7 +540,7 @@ mod tests {
         for bits in 5..8 {
             header[22] = bits;
             let failure =
-                one_batch(Some(Bytes::copy_from_slice(&header)), 13).expect_err("unknown");
+                check_single_batch(Some(Bytes::copy_from_slice(&header)), 13).expect_err("unknown");
             assert_eq!(failure.code, ErrorCode::UnsupportedCompressionType);
         }
     }

@@ -42,7 +42,7 @@ impl<K: Hash + Eq> NamedPartitions<K> {
 
     /// As [`Self::remove_repeats`], where `None` means all topics. False if only repeats were
     /// named.
-    pub(super) fn requests_more<T>(
+    pub(super) fn retain_new_partitions<T>(
         &mut self,
         topics: &mut Option<Vec<T>>,
         parts: impl Fn(&mut T) -> (K, &mut Vec<PartitionIndex>),
@@ -72,7 +72,7 @@ mod tests {
 
         let mut named = NamedPartitions::<char>::default();
         let mut query = |mut topics: Option<Vec<RequestedTopic>>| {
-            named.requests_more(&mut topics, |topic| (topic.0, &mut topic.1)).then_some(topics)
+            named.retain_new_partitions(&mut topics, |topic| (topic.0, &mut topic.1)).then_some(topics)
         };
         let repeating =
             vec![topic('a', &[2, 1, 2]), topic('b', &[1]), topic('a', &[1]), topic('c', &[])];

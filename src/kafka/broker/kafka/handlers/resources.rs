@@ -39,26 +39,26 @@ pub(super) enum Target {
 
 /// Why one resource was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct ResourceError {
     /// Kafka's error code.
     pub(super) code: ErrorCode,
     /// A description of the error, for people.
     pub(super) message: String,
 }
 
-impl Refused {
+impl ResourceError {
     pub(super) fn invalid_request(message: impl Into<String>) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: message.into() }
     }
 }
 
-impl From<Refusal> for Refused {
+impl From<Refusal> for ResourceError {
     fn from(refusal: Refusal) -> Self {
         Self { code: errors::refusal_code(refusal.kind), message: refusal.message }
     }
 }
 
-impl From<purlin_metadata::Error> for Refused {
+impl From<purlin_metadata::Error> for ResourceError {
     fn from(error: purlin_metadata::Error) -> Self {
         Self { code: errors::metadata_code(&error), message: error.to_string() }
     }
@@ -71,11 +71,11 @@ pub(super) struct ResourceRequest {
     /// Its name.
     pub(super) name: Str,
     /// The change, or why it could not be parsed.
-    pub(super) change: Result<ConfigChange, Refused>,
+    pub(super) change: Result<ConfigChange, ResourceError>,
 }
 
 /// What became of one resource, with the fields that both kinds of responses have.
-pub(super) struct Altered {
+pub(super) struct AlterResult {
     /// Kafka's error code.
     pub(super) error_code: ErrorCode,
     /// More about an error, for people.
@@ -90,26 +90,26 @@ pub(super) struct Altered {
 pub(super) fn target(
     kind: i8,
     name: &str,
-    here: NodeId,
-    standard: impl FnOnce(i8, &str) -> Result<ConfigResource, Refused>,
-) -> Result<Target, Refused> {
+    local_node: NodeId,
+    standard: impl FnOnce(i8, &str) -> Result<ConfigResource, ResourceError>,
+) -> Result<Target, ResourceError> {
     match kind {
         GROUP | CLIENT_METRICS if name.is_empty() => {
-            Err(Refused::invalid_request("the resource name must not be empty"))
+            Err(ResourceError::invalid_request("the resource name must not be empty"))
         }
         GROUP => Ok(Target::Named(Named::Group(name.to_owned()))),
         CLIENT_METRICS => Ok(Target::Named(Named::ClientMetrics(name.to_owned()))),
-        BROKER_LOGGER if name.parse() == Ok(here.0) => Ok(Target::Loggers),
-        BROKER_LOGGER => Err(Refused::invalid_request(format!(
-            "this is broker {here}, not {name:?}; each broker serves only its own loggers"
+        BROKER_LOGGER if name.parse() == Ok(local_node.0) => Ok(Target::Loggers),
+        BROKER_LOGGER => Err(ResourceError::invalid_request(format!(
+            "this is broker {local_node}, not {name:?}; each broker serves only its own loggers"
         ))),
         _ => standard(kind, name).map(Target::Standard),
     }
 }
 
 /// Reads a topic or broker resource.
-fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
-    let refuse = |code, message| Err(Refused { code, message });
+fn resource(kind: i8, name: &str) -> Result<ConfigResource, ResourceError> {
+    let refuse = |code, message| Err(ResourceError { code, message });
     match kind {
         TOPIC => match TopicName::new(name) {
             Ok(name) => Ok(ConfigResource::Topic(name)),
@@ -132,13 +132,13 @@ fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
 pub(super) fn described_resource(
     kind: i8,
     name: &str,
-    here: NodeId,
-) -> Result<ConfigResource, Refused> {
+    local_node: NodeId,
+) -> Result<ConfigResource, ResourceError> {
     match resource(kind, name)? {
-        ConfigResource::Broker(id) if id != here => Err(Refused {
+        ConfigResource::Broker(id) if id != local_node => Err(ResourceError {
             code: ErrorCode::InvalidRequest,
             message: format!(
-                "this is broker {here}; ask broker {id} itself, or use an empty name for the defaults of all"
+                "this is broker {local_node}; ask broker {id} itself, or use an empty name for the defaults of all"
             ),
         }),
         known => Ok(known),
@@ -152,33 +152,33 @@ pub(super) async fn alter(
     call: &Call,
     requested: Vec<ResourceRequest>,
     validate_only: bool,
-) -> Vec<Altered> {
+) -> Vec<AlterResult> {
     let mut counts: HashMap<(i8, Str), usize> = HashMap::new();
     for ResourceRequest { kind, name, .. } in &requested {
         *counts.entry((*kind, name.clone())).or_default() += 1;
     }
-    let mut outcomes: Vec<Result<(), Refused>> = Vec::with_capacity(requested.len());
+    let mut outcomes: Vec<Result<(), ResourceError>> = Vec::with_capacity(requested.len());
     let mut indexes = Vec::new();
     let mut resources = Vec::new();
     let mut named_indexes = Vec::new();
     let mut named = Vec::new();
     let mut names = Vec::with_capacity(requested.len());
     for (index, ResourceRequest { kind, name, change }) in requested.into_iter().enumerate() {
-        let understood = if counts[&(kind, name.clone())] > 1 {
-            Err(Refused::invalid_request("the resource is named more than once in the request"))
+        let parsed_target = if counts[&(kind, name.clone())] > 1 {
+            Err(ResourceError::invalid_request("the resource is named more than once in the request"))
         } else if kind == TOPIC && name.is_empty() {
-            Err(Refused::invalid_request("the resource name must not be empty"))
+            Err(ResourceError::invalid_request("the resource name must not be empty"))
         } else {
             target(kind, &name, broker.context.node_id, resource)
         };
-        outcomes.push(understood.and_then(|target| {
+        outcomes.push(parsed_target.and_then(|target| {
             let change = change?;
             match target {
                 Target::Standard(resource) => {
                     let image = broker.context.metadata.image();
                     if let Some(message) = image.state().read_only_config_reason(&resource, &change)
                     {
-                        return Err(Refused { code: ErrorCode::PolicyViolation, message });
+                        return Err(ResourceError { code: ErrorCode::PolicyViolation, message });
                     }
                     indexes.push(index);
                     resources.push(ConfigAlteration { resource, change });
@@ -201,7 +201,7 @@ pub(super) async fn alter(
     let rows = names.into_iter().zip(outcomes).map(|((resource_type, resource_name), outcome)| {
         let (error_code, message) =
             outcome.err().map(|refused| (refused.code, refused.message)).unzip();
-        Altered {
+        AlterResult {
             error_code: error_code.unwrap_or_default(),
             error_message: message.map(Str::from),
             resource_type,
@@ -215,7 +215,7 @@ async fn propose(
     broker: &Broker,
     resources: Vec<ConfigAlteration>,
     validate_only: bool,
-) -> Vec<Result<(), Refused>> {
+) -> Vec<Result<(), ResourceError>> {
     let count = resources.len();
     if count == 0 {
         return Vec::new();
@@ -223,7 +223,7 @@ async fn propose(
     let command = Command::AlterConfigs(AlterConfigs { resources, validate_only });
     match broker.context.metadata.propose(command).await {
         Ok(Response::AlterConfigs(results)) => {
-            results.into_iter().map(|result| result.map_err(Refused::from)).collect()
+            results.into_iter().map(|result| result.map_err(ResourceError::from)).collect()
         }
         Ok(other) => unreachable!("AlterConfigs returned an unexpected result: {other:?}"),
         Err(error) => vec![Err(error.into()); count],
@@ -236,9 +236,9 @@ mod tests {
 
     #[test]
     fn trap_9_describe_broker_resource() {
-        let here = NodeId(3);
-        let described = |kind, name| described_resource(kind, name, here);
-        assert_eq!(described(BROKER, "3"), Ok(ConfigResource::Broker(here)));
+        let local_node = NodeId(3);
+        let described = |kind, name| described_resource(kind, name, local_node);
+        assert_eq!(described(BROKER, "3"), Ok(ConfigResource::Broker(local_node)));
         assert_eq!(described(BROKER, ""), Ok(ConfigResource::BrokerDefault));
         for (kind, name) in [(BROKER, "4"), (BROKER, "x"), (8, "3"), (16, "client"), (0, "")] {
             let refused = described(kind, name).expect_err("refused");

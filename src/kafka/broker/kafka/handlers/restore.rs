@@ -30,7 +30,7 @@ use purlin_security::access::{Operation, Resource, audit};
 
 /// The part of an accepted request that waits for the commit. It yields `None` for an attachment,
 /// which appends nothing.
-type Pending = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;
+type PendingCommit = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;
 
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
     request.unknown_tagged_fields.get(RESTORE_TAG).map(|id| &id[..])
@@ -98,7 +98,7 @@ fn admit<'a>(
     let name = TopicPartition::new(name.clone(), data.index);
     let partition = topics::hosted(&broker.context, &image, &name)?;
     let batches = data.records.as_deref().unwrap_or_default();
-    broker.hooks.pools.batch_sizes.check_whole(batches)?;
+    broker.hooks.pools.batch_sizes.check_not_dropped(batches)?;
     Ok((partition, batches))
 }
 
@@ -108,7 +108,7 @@ fn append(
     partition: Arc<Partition>,
     batches: &[u8],
     deadline: Instant,
-) -> Result<Pending, ProduceFailure> {
+) -> Result<PendingCommit, ProduceFailure> {
     let appended = partition.restore(batches).map_err(|error| {
         match errors::produce_failure(&error, call.version) {
             ProduceFailure { code: code @ ErrorCode::RecordListTooLarge, .. } => {
@@ -151,7 +151,7 @@ fn attach(
     partition: Arc<Partition>,
     attachment: Attachment,
     deadline: Instant,
-) -> Result<Pending, ProduceFailure> {
+) -> Result<PendingCommit, ProduceFailure> {
     // This needs a right on the cluster, because the broker's own credentials can read any topic of
     // any cluster in the bucket.
     if !call.access.may(Operation::Alter, Resource::CLUSTER) {

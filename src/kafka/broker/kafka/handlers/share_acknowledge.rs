@@ -1,7 +1,7 @@
 //! ShareAcknowledge: accepts, releases, rejects or renews acquired records (KIP-932, KIP-1222).
 
 use super::share_fetch::receipts;
-use super::share_fetch::request::{Acks, Refusal, Scope, admit};
+use super::share_fetch::request::{Acks, Refusal, ShareRequest, admit};
 use crate::delivery::{Member, SessionRequest};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -12,6 +12,7 @@ use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareAcknowledgedPartition,
     ShareAcknowledgedTopic,
 };
+use purlin_base::types::PartitionId;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -34,7 +35,7 @@ async fn acknowledge(
     let mut acks = Acks::new();
     for topic in std::mem::take(&mut request.topics) {
         for partition in topic.partitions {
-            let id = (topic.topic_id, partition.partition_index);
+            let id = PartitionId::new(topic.topic_id, partition.partition_index);
             acks.entry(id).or_default().extend(partition.acknowledgement_batches);
         }
     }
@@ -43,35 +44,35 @@ async fn acknowledge(
     let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch: None };
     let member = match receipts::mode(&request.unknown_tagged_fields)? {
         Some(mode) => Member::with_receipts(group, mode, &[]),
-        None => delivery.begin(&call.shares, &session)?,
+        None => delivery.begin_request(&call.shares, &session)?,
     };
-    let scope = Scope { broker, call, delivery, member };
+    let scope = ShareRequest { broker, call, delivery, member };
     let mut results = if scope.member.owner.is_receipt() {
         receipts::acknowledge_receipts(&scope, &acks).await
     } else {
         let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
         failures.into_iter().map(|(id, refusal)| (id, Err(refusal))).collect_tree()
     };
-    delivery.end(&scope.member);
+    delivery.end_request(&scope.member);
 
     let acquisition_lock_timeout_ms = scope.lock_duration_ms();
     let mut response =
         ShareAcknowledgeResponse { acquisition_lock_timeout_ms, ..Default::default() };
     for id in acks.into_keys() {
-        let mut row = ShareAcknowledgedPartition { partition_index: id.1, ..Default::default() };
+        let mut row = ShareAcknowledgedPartition { partition_index: id.partition, ..Default::default() };
         match results.remove(&id) {
             None => {}
             Some(Ok(lost)) => row.unknown_tagged_fields.push(RECEIPT_TAG, lost),
             Some(Err(Refusal { code, message })) => {
-                let leader = scope.leader_after(id, code, &mut response.node_endpoints);
+                let leader = scope.leader_hint_for(id, code, &mut response.node_endpoints);
                 (row.error_code, row.error_message) = (code, message);
                 row.current_leader = leader.unwrap_or_default();
             }
         }
         match response.responses.last_mut() {
-            Some(topic) if topic.topic_id == id.0 => topic.partitions.push(row),
+            Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(row),
             _ => response.responses.push(ShareAcknowledgedTopic {
-                topic_id: id.0,
+                topic_id: id.topic_id,
                 partitions: vec![row],
                 ..Default::default()
             }),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::delivery::state::Acquired;
-use crate::delivery::{FetchedRecords, Member, PartitionId, SessionError, SessionRequest};
+use crate::delivery::{FetchedRecords, Member, SessionError, SessionRequest};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::metrics::Metrics;
@@ -20,14 +20,15 @@ use purlin_base::protocol::messages::share_fetch::{
     AcquiredRecords, ShareFetchRequest, ShareFetchResponse, ShareFetchedPartition,
     ShareFetchedTopic,
 };
+use purlin_base::types::PartitionId;
 use purlin_security::access::QuotaKind;
 
 mod acquire;
 pub(super) mod receipts;
 pub(super) mod request;
 
-use acquire::{AcquireParams, Kind, acquire};
-use request::{Acks, Refusal, Scope, admit};
+use acquire::{AcquireParams, FetchKind, acquire};
+use request::{Acks, Refusal, ShareRequest, admit};
 
 /// The `share_acquire_mode` in which `max_records` is exact.
 const RECORD_LIMIT: i8 = 1;
@@ -69,7 +70,7 @@ async fn fetch(
     let mut acks = Acks::new();
     for topic in std::mem::take(&mut request.topics) {
         for partition in topic.partitions {
-            let id = (topic.topic_id, partition.partition_index);
+            let id = PartitionId::new(topic.topic_id, partition.partition_index);
             acks.entry(id).or_default().extend(partition.acknowledgement_batches);
         }
     }
@@ -78,7 +79,7 @@ async fn fetch(
     check(&request, &acks)?;
     let mut forgotten = Vec::new();
     for topic in &request.forgotten_topics_data {
-        forgotten.extend(topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+        forgotten.extend(topic.partitions.iter().map(|index| PartitionId::new(topic.topic_id, *index)));
     }
     let named: Vec<_> = acks.keys().copied().collect();
     let mode = receipts::mode(&request.unknown_tagged_fields)?;
@@ -90,16 +91,16 @@ async fn fetch(
     } else {
         let epoch = request.share_session_epoch;
         let fetch = Some((named, forgotten));
-        delivery.begin(&call.shares, &SessionRequest { group, member, epoch, fetch })
+        delivery.begin_request(&call.shares, &SessionRequest { group, member, epoch, fetch })
     };
     if let Err(SessionError::LimitReached(_)) = member {
         // Delay the error, because clients retry at once.
         sleep_until(deadline).await;
     }
-    let scope = Scope { broker, call, delivery, member: member? };
+    let scope = ShareRequest { broker, call, delivery, member: member? };
 
     let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
-    delivery.end(&scope.member);
+    delivery.end_request(&scope.member);
     let quota_bytes = call.quotas.fetch_bytes_max();
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
     let bytes_max = bytes_max.min(broker.context.config.fetch_bytes_max()).min(quota_bytes);
@@ -111,7 +112,7 @@ async fn fetch(
         // The member should learn of a failed acknowledgement without delay.
         deadline: if failures.is_empty() { deadline } else { Instant::now() },
         is_first: !matches!(mode, Some(FetchMode::Take { is_first: false, .. })),
-        kind: Kind::of(mode),
+        kind: FetchKind::of(mode),
     };
     let (slots, lease) = if params.records_max > 0 && quota_bytes > 0 {
         acquire(&scope, &params).await
@@ -142,16 +143,16 @@ fn fill(row: &mut ShareFetchedPartition, outcome: Result<FetchedRecords, Refusal
         ..Default::default()
     };
     match outcome {
-        Ok(taken) => {
-            row.records = taken.batches;
-            row.acquired_records = taken.acquired.into_iter().map(range).collect();
+        Ok(fetched) => {
+            row.records = fetched.batches;
+            row.acquired_records = fetched.acquired.into_iter().map(range).collect();
         }
         Err(refusal) => (row.error_code, row.error_message) = (refusal.code, refusal.message),
     }
 }
 
 fn respond(
-    scope: &Scope<'_>,
+    scope: &ShareRequest<'_>,
     rows: BTreeMap<PartitionId, ShareFetchedPartition>,
 ) -> ShareFetchResponse {
     let acquisition_lock_timeout_ms = scope.lock_duration_ms();
@@ -159,22 +160,22 @@ fn respond(
     let context = &scope.broker.context;
     let mut record_bytes = 0;
     for (id, mut row) in rows {
-        row.partition_index = id.1;
+        row.partition_index = id.partition;
         for code in [row.error_code, row.acknowledge_error_code] {
-            if let Some(leader) = scope.leader_after(id, code, &mut response.node_endpoints) {
+            if let Some(leader) = scope.leader_hint_for(id, code, &mut response.node_endpoints) {
                 row.current_leader = leader;
             }
         }
         if !row.records.is_empty()
-            && let Some(topic) = context.metadata.image().topic_by_id(id.0)
+            && let Some(topic) = context.metadata.image().topic_by_id(id.topic_id)
         {
             purlin_base::metrics::fetched(topic.name.as_str(), row.records.len() as u64);
         }
         record_bytes += row.records.len();
         match response.responses.last_mut() {
-            Some(topic) if topic.topic_id == id.0 => topic.partitions.push(row),
+            Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(row),
             _ => response.responses.push(ShareFetchedTopic {
-                topic_id: id.0,
+                topic_id: id.topic_id,
                 partitions: vec![row],
                 ..Default::default()
             }),

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 /// The first version of FindCoordinator that librdkafka does not send.
 const FIND_BATCHED_SINCE: i16 = 4;
 
-/// This node's coordinator. Without a quorum, its ids may have moved on in the majority.
+/// This node's coordinator. It fails without a quorum, because the majority may have moved its ids
+/// to another node.
 pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
     if read_only::is_without_quorum(broker) {
         return Err(ErrorCode::NotCoordinator);
@@ -23,7 +24,7 @@ pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
 }
 
 /// Runs an operation on an id that this node coordinates, and returns the producer to go on with.
-pub(super) async fn operate(
+pub(super) async fn run_operation(
     broker: &Broker,
     call: &Call,
     id: &Str,
@@ -43,7 +44,7 @@ pub(super) async fn operate(
 }
 
 /// Replaces `PRODUCER_FENCED` for versions that predate it (KIP-588).
-pub(super) fn fenced_as(error: ErrorCode, knows_fenced: bool) -> ErrorCode {
+pub(super) fn fenced_error_for_client(error: ErrorCode, knows_fenced: bool) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if !knows_fenced => ErrorCode::InvalidProducerEpoch,
         other => other,
@@ -51,7 +52,7 @@ pub(super) fn fenced_as(error: ErrorCode, knows_fenced: bool) -> ErrorCode {
 }
 
 /// Replaces `TRANSACTION_ABORTABLE` for versions that predate it (KIP-890).
-pub(super) fn abortable_as(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
+pub(super) fn abortable_error_for_client(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
     match error {
         ErrorCode::TransactionAbortable if !knows_abortable => ErrorCode::InvalidTxnState,
         other => other,
@@ -82,7 +83,7 @@ pub(super) async fn ensure_topic(broker: &Broker) {
     match transactions.ensure_topic().await {
         Ok(()) => {
             let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
-            topics::until_served(context, &[TRANSACTIONS_TOPIC.to_owned()], deadline).await;
+            topics::wait_until_served(context, &[TRANSACTIONS_TOPIC.to_owned()], deadline).await;
         }
         Err(error) => purlin_base::info!(%error, "the transaction state topic was not created yet"),
     }

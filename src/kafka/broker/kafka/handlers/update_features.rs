@@ -33,8 +33,8 @@ pub(in crate::kafka) async fn handle(
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let mut named = BTreeSet::new();
-    if let Some(twice) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature)) {
-        let message = format!("feature '{}' is named more than once", &*twice.feature);
+    if let Some(repeated) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature)) {
+        let message = format!("feature '{}' is named more than once", &*repeated.feature);
         return failed(ErrorCode::InvalidRequest, message);
     }
     let image = broker.context.metadata.image();
@@ -86,14 +86,14 @@ fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: 
         let message = format!("feature '{name}' is not supported; only {FEATURE_NAME} can be set");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
-    let now = image.state().metadata_version().level();
-    if wanted < now && kind == UPGRADE {
+    let current_level = image.state().metadata_version().level();
+    if wanted < current_level && kind == UPGRADE {
         let message =
-            format!("feature '{name}' is at {now}; ask for a downgrade to get to {wanted}");
+            format!("feature '{name}' is at {current_level}; ask for a downgrade to get to {wanted}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
-    if wanted > now && kind != UPGRADE {
-        let message = format!("feature '{name}' is at {now}; {wanted} is no downgrade");
+    if wanted > current_level && kind != UPGRADE {
+        let message = format!("feature '{name}' is at {current_level}; {wanted} is no downgrade");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
     author::check_upgrade(image.state(), &broker.policy, MetadataVersion(wanted))

@@ -46,7 +46,7 @@ use std::collections::BTreeSet;
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
 /// Refuses the request unless the caller may do `operation` on the cluster.
-fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> AuthDecision<T> {
+fn require_on_cluster<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> AuthDecision<T> {
     match call.access.may(operation, Resource::CLUSTER) {
         true => AuthDecision::Allow,
         false => AuthDecision::Refuse(refusal()),
@@ -79,7 +79,7 @@ pub(in crate::kafka) fn alter_replica_log_dirs(
         let partitions = rows.collect();
         AlterReplicaLogDirTopicResult { topic_name, partitions, ..Default::default() }
     });
-    unless(call, Operation::Alter, || AlterReplicaLogDirsResponse {
+    require_on_cluster(call, Operation::Alter, || AlterReplicaLogDirsResponse {
         results: results.collect(),
         ..Default::default()
     })
@@ -100,7 +100,7 @@ pub(in crate::kafka) fn elect_leaders(
         let partition_result = rows.collect();
         ReplicaElectionResult { topic, partition_result, ..Default::default() }
     });
-    unless(call, Operation::Alter, || ElectLeadersResponse {
+    require_on_cluster(call, Operation::Alter, || ElectLeadersResponse {
         error_code: DENIED,
         replica_election_results: results.collect(),
         ..Default::default()
@@ -122,7 +122,7 @@ pub(in crate::kafka) fn alter_reassignments(
         let partitions = rows.collect();
         ReassignableTopicResponse { name, partitions, ..Default::default() }
     });
-    unless(call, Operation::Alter, || AlterPartitionReassignmentsResponse {
+    require_on_cluster(call, Operation::Alter, || AlterPartitionReassignmentsResponse {
         error_code: DENIED,
         error_message: message(DENIED),
         responses: responses.collect(),
@@ -143,7 +143,7 @@ pub(in crate::kafka) fn list_reassignments(
         let partitions = rows.collect();
         OngoingTopicReassignment { name, partitions, ..Default::default() }
     });
-    unless(call, Operation::Describe, || ListPartitionReassignmentsResponse {
+    require_on_cluster(call, Operation::Describe, || ListPartitionReassignmentsResponse {
         error_code: DENIED,
         error_message: message(DENIED),
         topics: topics.collect(),
@@ -160,7 +160,7 @@ pub(in crate::kafka) fn create_acls(
         error_message: message(DENIED),
         ..Default::default()
     };
-    unless(call, Operation::Alter, || CreateAclsResponse {
+    require_on_cluster(call, Operation::Alter, || CreateAclsResponse {
         results: vec![row; request.creations.len()],
         ..Default::default()
     })
@@ -172,7 +172,7 @@ pub(in crate::kafka) fn delete_acls(
 ) -> AuthDecision<DeleteAclsResponse> {
     let error_message = message(DENIED);
     let row = DeleteAclsFilterResult { error_code: DENIED, error_message, ..Default::default() };
-    unless(call, Operation::Alter, || DeleteAclsResponse {
+    require_on_cluster(call, Operation::Alter, || DeleteAclsResponse {
         filter_results: vec![row; request.filters.len()],
         ..Default::default()
     })
@@ -188,7 +188,7 @@ pub(in crate::kafka) fn alter_client_quotas(
         entity: entry.entity.clone(),
         ..Default::default()
     });
-    unless(call, Operation::AlterConfigs, || AlterClientQuotasResponse {
+    require_on_cluster(call, Operation::AlterConfigs, || AlterClientQuotasResponse {
         entries: rows.collect(),
         ..Default::default()
     })
@@ -202,7 +202,7 @@ pub(in crate::kafka) fn describe_credentials(
     let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     let operation = if exports { Operation::Alter } else { Operation::Describe };
     let row = DescribeUserScramCredentialsResult { error_code: DENIED, ..Default::default() };
-    unless(call, operation, || DescribeUserScramCredentialsResponse {
+    require_on_cluster(call, operation, || DescribeUserScramCredentialsResponse {
         error_code: DENIED,
         error_message: message(DENIED),
         results: vec![row; request.users.as_ref().map_or(0, Vec::len)],
@@ -214,7 +214,7 @@ pub(in crate::kafka) fn alter_credentials(
     call: &Call,
     request: &mut AlterUserScramCredentialsRequest,
 ) -> AuthDecision<AlterUserScramCredentialsResponse> {
-    unless(call, Operation::Alter, || {
+    require_on_cluster(call, Operation::Alter, || {
         let deleted = request.deletions.iter().map(|item| &item.name);
         let users: BTreeSet<&Str> =
             deleted.chain(request.upsertions.iter().map(|item| &item.name)).collect_tree();

@@ -95,7 +95,7 @@ pub(in crate::kafka) fn consumer_group_heartbeat(
         if let Some(assignment) = &mut response.assignment {
             assignment.topic_partitions.retain(|assigned| {
                 let name = access.topic_name(assigned.topic_id);
-                name.is_some_and(|name| access.sees_topic(name.as_str()))
+                name.is_some_and(|name| access.may_list_topic(name.as_str()))
             });
         }
     })
@@ -123,7 +123,7 @@ fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| [&member.assignment, &member.target_assignment])
         .flat_map(|assignment| &assignment.topic_partitions)
-        .all(|topic| access.sees_topic(&topic.topic_name));
+        .all(|topic| access.may_list_topic(&topic.topic_name));
     if !sees_all {
         *group = DescribedConsumerGroup {
             group_id: group.group_id.clone(),
@@ -135,7 +135,7 @@ fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
         };
     }
     for member in &mut group.members {
-        member.subscribed_topic_names.retain(|topic| access.sees_topic(topic));
+        member.subscribed_topic_names.retain(|topic| access.may_list_topic(topic));
     }
     group.authorized_operations =
         access.operations(group.authorized_operations, Resource::group(&group.group_id));

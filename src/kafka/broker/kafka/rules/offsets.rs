@@ -91,8 +91,8 @@ pub(in crate::kafka) fn fetch(
 
 fn is_visible(access: &Access, topic: &OffsetFetchGroupTopicResult) -> bool {
     match topic.topic_id {
-        id if id.is_zero() => access.sees_topic(&topic.name),
-        id => access.topic_name(id).is_some_and(|name| access.sees_topic(name.as_str())),
+        id if id.is_zero() => access.may_list_topic(&topic.name),
+        id => access.topic_name(id).is_some_and(|name| access.may_list_topic(name.as_str())),
     }
 }
 
@@ -142,7 +142,7 @@ fn fetch_one_group(
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut OffsetFetchResponse| match refused {
         Some(refused) => response.topics.extend(refused),
-        None => response.topics.retain(|topic| access.sees_topic(&topic.name)),
+        None => response.topics.retain(|topic| access.may_list_topic(&topic.name)),
     })
 }
 

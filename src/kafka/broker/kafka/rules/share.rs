@@ -54,7 +54,7 @@ pub(in crate::kafka) fn heartbeat(
         if let Some(assignment) = &mut response.assignment {
             assignment.topic_partitions.retain(|assigned| {
                 let name = access.topic_name(assigned.topic_id);
-                name.is_some_and(|name| access.sees_topic(name.as_str()))
+                name.is_some_and(|name| access.may_list_topic(name.as_str()))
             });
         }
     })
@@ -81,7 +81,7 @@ pub(in crate::kafka) fn describe(
 fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
     let sees_all = (group.members.iter())
         .flat_map(|member| &member.assignment.topic_partitions)
-        .all(|topic| access.sees_topic(&topic.topic_name));
+        .all(|topic| access.may_list_topic(&topic.topic_name));
     if !sees_all {
         let why = "the group reads topics that this principal may not describe";
         *group = DescribedShareGroup {
@@ -92,7 +92,7 @@ fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
         };
     }
     for member in &mut group.members {
-        member.subscribed_topic_names.retain(|topic| access.sees_topic(topic));
+        member.subscribed_topic_names.retain(|topic| access.may_list_topic(topic));
     }
     group.authorized_operations =
         access.operations(group.authorized_operations, Resource::group(&group.group_id));
@@ -131,7 +131,7 @@ pub(in crate::kafka) fn describe_offsets(
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut DescribeShareGroupOffsetsResponse| {
         for (group, denied) in response.groups.iter_mut().zip(denied) {
-            group.topics.retain(|topic| access.sees_topic(&topic.topic_name));
+            group.topics.retain(|topic| access.may_list_topic(&topic.topic_name));
             group.topics.extend(denied.into_iter().flatten());
         }
         response.groups.extend(refused);

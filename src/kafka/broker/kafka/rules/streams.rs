@@ -91,5 +91,5 @@ fn sees_topics(access: &Access, group: &DescribedStreamsGroup) -> bool {
                 .flat_map(|node| node.source_topics.iter().chain(&node.sink_topic))
                 .filter(|topic| !is_internal(topic)),
         )
-        .all(|topic| access.sees_topic(topic))
+        .all(|topic| access.may_list_topic(topic))
 }

@@ -155,12 +155,12 @@ pub(in crate::kafka) fn delete_topics(
         let text = name.map_or("", Str::as_str);
         let access = &call.access;
         let mut error_code = access.check_topic(Operation::Delete, text, topic_id).err()?;
-        if name.is_some_and(|name| access.sees_topic(name) && access.is_topic_missing(name)) {
+        if name.is_some_and(|name| access.may_list_topic(name) && access.is_topic_missing(name)) {
             error_code = ErrorCode::UnknownTopicOrPartition;
         }
-        let found = access.topic_name(topic_id).filter(|name| access.sees_topic(name.as_str()));
+        let visible_name = access.topic_name(topic_id).filter(|name| access.may_list_topic(name.as_str()));
         Some(DeletableTopicResult {
-            name: name.cloned().or(found.map(|name| name.as_str().into())),
+            name: name.cloned().or(visible_name.map(|name| name.as_str().into())),
             topic_id,
             error_code,
             error_message: message(error_code),

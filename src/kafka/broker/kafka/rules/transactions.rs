@@ -167,7 +167,7 @@ pub(in crate::kafka) fn describe(
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut DescribeTransactionsResponse| {
         for state in &mut response.transaction_states {
-            state.topics.retain(|topic| access.sees_topic(&topic.topic));
+            state.topics.retain(|topic| access.may_list_topic(&topic.topic));
         }
         response.transaction_states.extend(refused);
     })

@@ -24,15 +24,15 @@ const TOPICS_AT_ONCE: usize = 16;
 pub(super) async fn record(context: &Context, wanted: &[MorePartitions]) {
     let image = context.metadata.image();
     let mut jobs = Vec::new();
-    for more in wanted {
-        let grows = |count: usize| usize::try_from(more.count).is_ok_and(|wanted| wanted > count);
-        let topic = image.topic_by_name(&more.name).filter(|topic| grows(topic.partition_count()));
-        jobs.extend(topic.map(|topic| record_one(context, image.state(), topic)));
+    for addition in wanted {
+        let grows = |count: usize| usize::try_from(addition.count).is_ok_and(|wanted| wanted > count);
+        let topic = image.topic_by_name(&addition.name).filter(|topic| grows(topic.partition_count()));
+        jobs.extend(topic.map(|topic| record_topic(context, image.state(), topic)));
     }
     stream::iter(jobs).buffer_unordered(TOPICS_AT_ONCE).count().await;
 }
 
-async fn record_one(context: &Context, state: &State, topic: &Topic) {
+async fn record_topic(context: &Context, state: &State, topic: &Topic) {
     let resource = ConfigResource::Topic(topic.name.clone());
     let stored = state.configs(&resource).and_then(|configs| configs.get(ENDS_CONFIG));
     let mut ends = FormerEnds::parse(stored.map_or("", String::as_str), topic.partition_count());
@@ -67,8 +67,8 @@ async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>
     }
     let requests = by_leader.iter().map(|(leader, names)| query(context, *leader, names));
     let mut ends = vec![None; topic.partition_count()];
-    for (names, found) in by_leader.values().zip(join_all(requests).await) {
-        for (name, end) in names.iter().zip(found) {
+    for (names, leader_ends) in by_leader.values().zip(join_all(requests).await) {
+        for (name, end) in names.iter().zip(leader_ends) {
             ends[name.partition.0 as usize] = end;
         }
     }

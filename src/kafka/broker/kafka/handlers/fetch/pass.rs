@@ -7,12 +7,13 @@ use ahash::HashMap;
 
 use super::Row;
 use super::read::{Limits, Reader};
-use crate::kafka::fetch_session::{PartitionKey, Plan};
-use crate::kafka::fetch_watch::Due;
+use crate::kafka::fetch_session::{PartitionKey, FetchPlan};
+use crate::kafka::fetch_watch::DuePartitions;
 use purlin_base::env::budget::Lease;
 
-pub(super) struct Pass<'a> {
-    plan: &'a mut Plan,
+/// The rows that one fetch has read so far, and the memory of their records.
+pub(super) struct FetchPass<'a> {
+    plan: &'a mut FetchPlan,
     /// One row for each of `plan.wanted`; `None` until it is read.
     rows: Vec<Option<Row>>,
     /// Positions in `rows`. The map is filled only after a wait, since a first read needs none.
@@ -21,20 +22,20 @@ pub(super) struct Pass<'a> {
     lease: Option<Lease>,
 }
 
-impl<'a> Pass<'a> {
-    pub(super) fn new(plan: &'a mut Plan) -> Self {
+impl<'a> FetchPass<'a> {
+    pub(super) fn new(plan: &'a mut FetchPlan) -> Self {
         Self { plan, rows: Vec::new(), row_indexes: HashMap::default(), lease: None }
     }
 
     /// Reads the partitions that have no row, or have changed.
     pub(super) async fn read(&mut self, reader: &Reader<'_>, limits: &Limits) {
-        let due = self.plan.watch.take_due(reader.basis());
+        let due = self.plan.watch.take_due(reader.inputs());
         let keys = self.plan.wanted.iter().enumerate().take(self.rows.len());
         self.row_indexes
             .extend(keys.skip(self.row_indexes.len()).map(|(at, (key, _))| (key.clone(), at)));
         match &due {
-            Due::All => self.rows.clear(),
-            Due::Only(keys) => {
+            DuePartitions::All => self.rows.clear(),
+            DuePartitions::Only(keys) => {
                 for index in keys.iter().filter_map(|key| self.row_indexes.get(key)) {
                     self.rows[*index] = None;
                 }
@@ -51,8 +52,8 @@ impl<'a> Pass<'a> {
         self.lease = reader.read(limits, &self.plan.wanted, &mut self.rows).await;
     }
 
-    pub(super) fn refer_idle(&mut self, reader: &Reader<'_>) {
-        reader.refer_idle(&self.plan.wanted, &mut self.rows);
+    pub(super) fn refer_idle_partitions(&mut self, reader: &Reader<'_>) {
+        reader.refer_idle_partitions(&self.plan.wanted, &mut self.rows);
     }
 
     /// Whether the response must go now, because it has enough records or an urgent row.
@@ -80,8 +81,8 @@ impl<'a> Pass<'a> {
     pub(super) fn watch(&mut self) -> bool {
         let mut all_watched = true;
         for ((key, _), slot) in self.plan.wanted.iter().zip(&mut self.rows) {
-            if let Some((partition, seen)) = slot.as_mut().and_then(|row| row.source.take()) {
-                all_watched &= self.plan.watch.watch(key, &partition, seen);
+            if let Some((partition, seen_changes)) = slot.as_mut().and_then(|row| row.source.take()) {
+                all_watched &= self.plan.watch.watch(key, &partition, seen_changes);
             }
             slot.take_if(|row| !row.is_idle());
         }
@@ -102,7 +103,7 @@ impl<'a> Pass<'a> {
                 _ if !plan.has_session() => {}
                 // A client may discard records and ask for the same offset again.
                 _ if !row.is_idle() => plan.watch.mark(key),
-                Some((partition, seen)) => _ = plan.watch.watch(key, &partition, seen),
+                Some((partition, seen_changes)) => _ = plan.watch.watch(key, &partition, seen_changes),
                 None => {}
             }
             Some((key.clone(), row))

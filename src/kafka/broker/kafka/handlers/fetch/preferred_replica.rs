@@ -34,8 +34,8 @@ pub(super) fn serves(
     can_return: bool,
     has_lost_leader: bool,
 ) -> bool {
-    let keeps_up = !has_lost_leader && partition.isr.contains(&view.here);
-    keeps_up && (!can_return || is_eligible(view, partition, view.here))
+    let keeps_up = !has_lost_leader && partition.isr.contains(&view.local_node);
+    keeps_up && (!can_return || is_eligible(view, partition, view.local_node))
 }
 
 /// The leader to send a consumer back to. `None` if the consumer knows another leader epoch, since
@@ -47,7 +47,7 @@ pub(super) fn redirect_target(
 ) -> Option<NodeId> {
     let leader = view.reachable_leader(partition).ok()?;
     let agrees = !known_epoch.is_known() || known_epoch == partition.leader_epoch;
-    (agrees && leader != view.here).then_some(leader)
+    (agrees && leader != view.local_node).then_some(leader)
 }
 
 #[cfg(test)]
@@ -122,9 +122,9 @@ mod tests {
     #[test]
     fn a_consumer_is_sent_back_only_to_a_live_leader_of_the_epoch_that_it_knows() {
         let (mut cluster, state) = three_nodes();
-        let named = |cluster: &Cluster, here: i32, epoch: LeaderEpoch| {
+        let named = |cluster: &Cluster, local_node: i32, epoch: LeaderEpoch| {
             let image = cluster.image();
-            redirect_target(cluster.view(&image, here), &state, epoch)
+            redirect_target(cluster.view(&image, local_node), &state, epoch)
         };
         assert_eq!(named(&cluster, 2, state.leader_epoch), Some(NodeId(1)));
         assert_eq!(named(&cluster, 2, LeaderEpoch::NONE), Some(NodeId(1)));

@@ -16,7 +16,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{PartitionKey, PartitionRequest, TopicRef};
 use crate::kafka::fetch_watch::{FetchInputs, Watch};
-use crate::kafka::read_only::{self, Mode};
+use crate::kafka::read_only::{self, ReadOnlyMode};
 use crate::kafka::view::{LeaderHint, View};
 use crate::kafka::{errors, topics};
 use purlin_base::env::budget::Lease;
@@ -26,7 +26,7 @@ use purlin_base::protocol::messages::fetch::{
 };
 use purlin_base::protocol::records::{BatchHeader, Compression};
 use purlin_base::types::version::Feature;
-use purlin_base::types::{NodeId, Offset, TopicPartition};
+use purlin_base::types::{NodeId, Offset, PartitionId, TopicPartition};
 use purlin_metadata::{Image, state};
 use purlin_replication::partition::{
     Error, Isolation, Offsets, Partition, ReadRequest, ReadResult, Reads, Records,
@@ -41,7 +41,7 @@ const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
 /// First version that may be sent zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;
 /// First version whose clients read from followers, and may be sent to one (KIP-392).
-const NEARBY_SINCE: i16 = 11;
+const FOLLOWER_FETCH_SINCE: i16 = 11;
 /// First version whose response names the current leader (KIP-951).
 const LEADER_HINTS_SINCE: i16 = 16;
 
@@ -64,32 +64,32 @@ struct FetchBudget {
     /// Bytes on their way from the bucket. Downloads are limited to about one response's worth.
     loading: usize,
     at_least_one: bool,
-    taken: usize,
+    used_bytes: usize,
     /// Whether a nearly full response may leave records that would fit.
     may_end_early: bool,
 }
 
 impl FetchBudget {
     fn new(left: usize, at_least_one: bool) -> Self {
-        Self { left, loading: 0, at_least_one, taken: 0, may_end_early: true }
+        Self { left, loading: 0, at_least_one, used_bytes: 0, may_end_early: true }
     }
 
     fn take(&mut self, bytes: usize) {
         self.at_least_one &= bytes == 0;
         self.left = self.left.saturating_sub(bytes);
-        self.taken += bytes;
+        self.used_bytes += bytes;
     }
 
     /// Whether a partition with this byte limit is worth a read from its files. Whole batches
     /// seldom fill a response exactly, and every further partition would be searched for one that
     /// fits.
     fn allows_disk(&self, limit: usize) -> bool {
-        !self.may_end_early || self.left >= limit.min(self.taken / NEARLY_FULL_RATIO)
+        !self.may_end_early || self.left >= limit.min(self.used_bytes / NEARLY_FULL_RATIO)
     }
 }
 
 /// One partition's row, and the offset after its records if it has any.
-type Found = (Row, Option<Offset>);
+type RowAndNextOffset = (Row, Option<Offset>);
 
 /// Reads for one fetch.
 pub(super) struct Reader<'a> {
@@ -98,9 +98,9 @@ pub(super) struct Reader<'a> {
     pub(super) version: i16,
     pub(super) isolation: Isolation,
     pub(super) audience: Audience,
-    /// The client's rack; empty if it names none, as before [`NEARBY_SINCE`].
+    /// The client's rack; empty if it names none, as before [`FOLLOWER_FETCH_SINCE`].
     pub(super) rack: &'a str,
-    /// Whether the client wants this very replica, also if it is behind.
+    /// Whether the client wants this particular replica, even if it is behind.
     pub(super) is_debugging: bool,
     pub(super) watch: &'a Watch,
     pub(super) batch_limit: std::sync::Arc<BatchLimit>,
@@ -109,8 +109,8 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// What an idle row depends on besides its partition. It is `None` in read-only mode, where
     /// responses also depend on time and on other nodes.
-    pub(super) fn basis(&self) -> Option<FetchInputs> {
-        Mode::of(self.broker, self.call).is_none().then(|| FetchInputs {
+    pub(super) fn inputs(&self) -> Option<FetchInputs> {
+        ReadOnlyMode::of(self.broker, self.call).is_none().then(|| FetchInputs {
             applied_count: self.broker.context.metadata.image().applied_count(),
             version: self.version,
             isolation: self.isolation,
@@ -120,12 +120,12 @@ impl Reader<'_> {
 
     /// Without a quorum, fails the partitions at whose end the client has waited for a while, so
     /// that it looks for a replica with more. Called once per request.
-    pub(super) fn refer_idle(
+    pub(super) fn refer_idle_partitions(
         &self,
         wanted: &[(PartitionKey, PartitionRequest)],
         rows: &mut [Option<Row>],
     ) {
-        let Some(mode) = Mode::of(self.broker, self.call) else { return };
+        let Some(mode) = ReadOnlyMode::of(self.broker, self.call) else { return };
         let image = self.broker.context.metadata.image();
         for ((key, wanted), row) in wanted.iter().zip(rows) {
             if let Some(row) = row
@@ -136,9 +136,9 @@ impl Reader<'_> {
             {
                 mode.refer(&name);
                 let is_reachable = |leader: &NodeId| {
-                    let here = self.broker.context.node_id;
+                    let local_node = self.broker.context.node_id;
                     let state = image.partition(&name);
-                    state.is_some_and(|state| !mode.offline(state, here).contains(leader))
+                    state.is_some_and(|state| !mode.offline(state, local_node).contains(leader))
                 };
                 *row = match self.redirect_target(&image, &name, wanted).filter(is_reachable) {
                     Some(leader) => Row::redirect_to_leader(key, leader),
@@ -169,9 +169,9 @@ impl Reader<'_> {
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
         // A batch that is larger than all limits is returned alone, so at least one is reserved.
-        let mut least = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
+        let mut batch_bytes_min = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
-        let mut lease = budget.try_take_some(requested.min(limits.bytes_max).max(least), least);
+        let mut lease = budget.try_take_some(requested.min(limits.bytes_max).max(batch_bytes_min), batch_bytes_min);
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
             let left = limits.bytes_max.min(SMALL_RESPONSE_BYTES);
@@ -180,26 +180,26 @@ impl Reader<'_> {
             Box::pin(self.fill(wanted, rows, fetch_budget)).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
-            lease = timeout_at(limits.memory_deadline, budget.take(0, least)).await.ok();
+            lease = timeout_at(limits.memory_deadline, budget.take(0, batch_bytes_min)).await.ok();
         }
 
-        let mut takes_any = !limits.is_over_quota;
+        let mut allows_oversized_batch = !limits.is_over_quota;
         let total = loop {
-            // Without memory nothing is read; with little, less than was asked for.
+            // The lease limits the read, so without a lease nothing is read.
             let leased_bytes = lease.as_ref().map_or(0, Lease::bytes);
-            let at_least_one = lease.is_some() && takes_any;
+            let at_least_one = lease.is_some() && allows_oversized_batch;
             let fetch_budget = FetchBudget::new(limits.bytes_max.min(leased_bytes), at_least_one);
-            self.batch_limit.allow(leased_bytes.max(least));
+            self.batch_limit.allow(leased_bytes.max(batch_bytes_min));
             let total = self.fill(wanted, rows, fetch_budget).await;
             let Some(larger) = self.batch_limit.refused() else { break total };
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             drop(lease);
             lease = timeout_at(limits.memory_deadline, budget.take(0, larger)).await.ok();
             if lease.is_some() {
-                least = larger;
+                batch_bytes_min = larger;
             } else {
                 // The other partitions need not wait for that batch.
-                (takes_any, lease) =
+                (allows_oversized_batch, lease) =
                     (false, budget.try_take_some(requested.min(limits.bytes_max), 0));
             }
         };
@@ -217,28 +217,28 @@ impl Reader<'_> {
         mut fetch_budget: FetchBudget,
     ) -> usize {
         let image = self.broker.context.metadata.image();
-        let mode = Mode::of(self.broker, self.call);
+        let mode = ReadOnlyMode::of(self.broker, self.call);
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
             let row =
                 self.read_partition(&image, mode.as_ref(), key, wanted, &mut fetch_budget).await;
             fetch_budget.take(row.record_bytes());
             *slot = Some(row);
         }
-        fetch_budget.taken
+        fetch_budget.used_bytes
     }
 
     async fn read_partition(
         &self,
         image: &Image,
-        mode: Option<&Mode<'_>>,
+        mode: Option<&ReadOnlyMode<'_>>,
         key: &PartitionKey,
         wanted: &PartitionRequest,
         fetch_budget: &mut FetchBudget,
     ) -> Row {
         let (name, topic) = match resolve(image, key) {
-            Ok(found) if self.call.access.may_read(&found.0.topic) => found,
+            Ok(resolved) if self.call.access.may_read(&resolved.0.topic) => resolved,
             Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
-            Err(code) => return Row::failed(key, self.unresolved(image, key).unwrap_or(code)),
+            Err(code) => return Row::failed(key, self.unresolved_topic_error(image, key).unwrap_or(code)),
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
         let mut request = ReadRequest {
@@ -251,7 +251,7 @@ impl Reader<'_> {
         let state = topic.and_then(|topic| topic.partition(key.1));
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition);
         let partition =
-            match topic.and_then(|topic| topics::hosted_in(&self.broker.context, topic, key.1)) {
+            match topic.and_then(|topic| topics::local_replica_in(&self.broker.context, topic, key.1)) {
                 Ok(partition) => partition,
                 Err(code) => return self.failed(image, key, &name, wanted, code),
             };
@@ -261,7 +261,7 @@ impl Reader<'_> {
         {
             return self.failed(image, key, &name, wanted, ErrorCode::NotLeaderOrFollower);
         }
-        let seen = partition.changes.count();
+        let seen_changes = partition.changes.count();
         if fetch_budget.loading >= fetch_budget.left.max(FETCH_LOADING_BYTES_MIN)
             && partition.tiered().missing_bytes(request.offset).is_some()
         {
@@ -272,10 +272,10 @@ impl Reader<'_> {
                 Box::pin(self.read_known(image, mode, &partition, wanted, request)).await
             }
             _ => {
-                let elsewhere =
-                    state.and_then(|state| self.preferred(image, state, key, &partition, wanted));
+                let preferred_follower =
+                    state.and_then(|state| self.choose_follower(image, state, key, &partition, wanted));
                 let allows_disk = fetch_budget.allows_disk(limit);
-                self.read_hosted(&partition, key, wanted, request, elsewhere, allows_disk).await
+                self.read_hosted(&partition, key, wanted, request, preferred_follower, allows_disk).await
             }
         };
         match read {
@@ -290,7 +290,7 @@ impl Reader<'_> {
                             .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
                                 as usize);
                 }
-                Row { backlog, is_loading, source: Some((partition, seen)), ..row }
+                Row { backlog, is_loading, source: Some((partition, seen_changes)), ..row }
             }
             Err(code) => self.failed(image, key, &name, wanted, code),
         }
@@ -298,7 +298,7 @@ impl Reader<'_> {
 
     /// The error for a denied name that no topic can have, or for a topic that was deleted after
     /// the session added it.
-    fn unresolved(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
+    fn unresolved_topic_error(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
         if let TopicRef::Name(name) = &key.0 {
             let is_denied = !self.call.access.may(Operation::Read, Resource::topic(name));
             return is_denied.then_some(ErrorCode::TopicAuthorizationFailed);
@@ -315,11 +315,11 @@ impl Reader<'_> {
     async fn read_known(
         &self,
         image: &Image,
-        mode: &Mode<'_>,
+        mode: &ReadOnlyMode<'_>,
         partition: &Partition,
         wanted: &PartitionRequest,
         request: ReadRequest,
-    ) -> Result<Found, ErrorCode> {
+    ) -> Result<RowAndNextOffset, ErrorCode> {
         mode.check_epoch(image, partition, wanted.current_leader_epoch)?;
         let read =
             partition.lookups().known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
@@ -344,9 +344,9 @@ impl Reader<'_> {
         key: &PartitionKey,
         wanted: &PartitionRequest,
         mut request: ReadRequest,
-        elsewhere: Option<NodeId>,
+        preferred_follower: Option<NodeId>,
         allows_disk: bool,
-    ) -> Result<Found, ErrorCode> {
+    ) -> Result<RowAndNextOffset, ErrorCode> {
         let code = |error: Error| errors::fetch_code(&error, self.version);
         let diverging = self.diverging_epoch(partition, wanted).map_err(code)?;
         let diverges = diverging.is_some();
@@ -356,12 +356,12 @@ impl Reader<'_> {
         if diverges && may_be_behind() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let without_records = diverges || elsewhere.is_some();
+        let without_records = diverges || preferred_follower.is_some();
         if without_records {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
         let reads = self.reads(partition);
-        let read = if self.version >= NEARBY_SINCE {
+        let read = if self.version >= FOLLOWER_FETCH_SINCE {
             reads.read_from_any(request)
         } else {
             reads.read(request)
@@ -406,19 +406,19 @@ impl Reader<'_> {
         }
         let (mut row, next) = self.load(partition, response).await?;
         row.data.diverging_epoch = diverging.unwrap_or_default();
-        row.data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
+        row.data.preferred_read_replica = preferred_follower.unwrap_or(NodeId::NONE);
         Ok((row, next))
     }
 
     /// Chooses how to read. Records are sent in parts, unless they must all be searched for zstd
     /// first, or go to a copier, which also needs the batches at which a stream stops.
     fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
-        let may_divide = self.version >= ZSTD_SINCE && self.audience == Audience::Consumer;
-        let cursors = self.call.cursors.as_deref().filter(|_| may_divide);
+        let may_send_in_parts = self.version >= ZSTD_SINCE && self.audience == Audience::Consumer;
+        let cursors = self.call.cursors.as_deref().filter(|_| may_send_in_parts);
         partition.reads_for(self.audience).in_parts(cursors)
     }
 
-    async fn load(&self, partition: &Partition, response: ReadResult) -> Result<Found, ErrorCode> {
+    async fn load(&self, partition: &Partition, response: ReadResult) -> Result<RowAndNextOffset, ErrorCode> {
         let loaded =
             self.reads(partition).load_parts(response.records.within(&self.batch_limit)).await;
         let Outgoing { first, rest, next } =
@@ -449,7 +449,7 @@ impl Reader<'_> {
 
     /// The follower that this client should read from: the one in its rack that is furthest ahead,
     /// unless the leader is there too (KIP-392).
-    fn preferred(
+    fn choose_follower(
         &self,
         image: &Image,
         state: &state::Partition,
@@ -521,7 +521,7 @@ impl Reader<'_> {
         let (epoch, end_offset) = partition
             .lookups()
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
-        let partition_id = (partition.topic_id(), partition.topic_partition().partition);
+        let partition_id = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
         let at_source = self
             .broker
             .context
@@ -557,7 +557,7 @@ impl Reader<'_> {
                 | ErrorCode::OffsetNotAvailable
         );
         if is_local
-            && Mode::of(self.broker, self.call).is_none()
+            && ReadOnlyMode::of(self.broker, self.call).is_none()
             && let Some(leader) = self.redirect_target(image, name, wanted)
         {
             return Row::redirect_to_leader(key, leader);

@@ -18,6 +18,7 @@ const PRODUCE_PARTS_MAX: usize = 50;
 /// The most memory that a batch which is not copied can hold, unless it is most of its request.
 const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// A request's batches. A *part* is a batch that shares the request's buffer.
 #[derive(Default)]
 pub(super) struct Parts {
     /// One batch for each partition of the request, or none if the request is not divided.
@@ -47,8 +48,8 @@ impl Parts {
         // stage.
         let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
         let has_unstaged = sizes.clone().any(|size| size > staged_max);
-        let least = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
-        let part_bytes_min = (unstored_bytes / parts_max).max(least);
+        let part_bytes_floor = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
+        let part_bytes_min = (unstored_bytes / parts_max).max(part_bytes_floor);
         let large: usize = sizes.filter(|size| *size >= part_bytes_min).sum();
         if 2 * large <= unstored_bytes {
             return Self::default();
@@ -66,11 +67,11 @@ impl Parts {
         }
         // This copies only if a tagged field still refers to the buffer.
         let mut rest = bytes::BytesMut::from(body);
-        let mut passed = 0;
+        let mut consumed = 0;
         for (at, byte_range) in byte_ranges {
-            rest.advance(byte_range.start - passed);
+            rest.advance(byte_range.start - consumed);
             batches[at] = Incoming::part(rest.split_to(byte_range.len()));
-            passed = byte_range.end;
+            consumed = byte_range.end;
         }
         Self { batches, part_bytes_min, unstored_bytes, holder: None }
     }
@@ -81,7 +82,7 @@ impl Parts {
     }
 
     /// Whether `batch` can be stored without a copy: as a part, or because it is a copy already.
-    pub(super) fn is_own(&self, batch: &Incoming) -> bool {
+    pub(super) fn needs_no_copy(&self, batch: &Incoming) -> bool {
         batch.is_part() || batch.bytes().len() < self.part_bytes_min
     }
 
@@ -148,7 +149,7 @@ mod tests {
                 let batch = parts.next(None);
                 let is_in_place = batch.bytes().as_ptr().addr() == start + byte_range.start;
                 assert_eq!(is_in_place, byte_range.len() == LARGE && !is_shared);
-                assert!(parts.is_own(&batch) && batch.bytes() == &sent[byte_range]);
+                assert!(parts.needs_no_copy(&batch) && batch.bytes() == &sent[byte_range]);
             }
         }
     }

@@ -13,29 +13,29 @@ use tokio::time::{Instant, timeout_at};
 /// A refused write to a partition that is being handed over.
 pub(super) struct Redirect {
     name: TopicPartition,
-    sealed: LeaderEpoch,
+    sealed_epoch: LeaderEpoch,
     until: Instant,
 }
 
 impl Redirect {
     pub(super) fn find_in(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
-        let mut found = Vec::new();
+        let mut redirects = Vec::new();
         for topic in topics {
             for (index, row) in &topic.rows {
                 if let (Row::Failed(failure), Some(target)) = (row, &topic.target)
                     && failure.code == ErrorCode::NotLeaderOrFollower
                 {
                     let name = TopicPartition::new(target.name.clone(), *index);
-                    found.extend(Self::of(broker, name));
+                    redirects.extend(Self::of(broker, name));
                 }
             }
         }
-        found
+        redirects
     }
 
     fn of(broker: &Broker, name: TopicPartition) -> Option<Self> {
-        let (sealed, left) = broker.context.partitions.get(&name)?.handover().handover_pause()?;
-        Some(Self { name, sealed, until: Instant::now() + left })
+        let (sealed_epoch, left) = broker.context.partitions.get(&name)?.handover().handover_pause()?;
+        Some(Self { name, sealed_epoch, until: Instant::now() + left })
     }
 
     /// Waits until the successor accepts writes, the pause is over, or the request's `deadline`.
@@ -46,7 +46,7 @@ impl Redirect {
             let (Some(now), count) = (image.partition(&self.name), image.applied_count()) else {
                 return;
             };
-            if now.leader_epoch > self.sealed {
+            if now.leader_epoch > self.sealed_epoch {
                 if let Some(leader) = now.leader {
                     let _ =
                         timeout_at(until, metadata.handover().wait_for_successor(leader, count))

@@ -28,7 +28,7 @@ const ADDS_PARTITIONS_SINCE: i16 = 12;
 
 /// The result of verification for each partition with a transactional batch.
 #[derive(Debug, Default)]
-pub(super) struct Verified {
+pub(super) struct TxnVerification {
     results: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
     writer: Option<Writer>,
     /// Whether the client's retries repeat their timestamps.
@@ -39,7 +39,7 @@ fn failure(code: ErrorCode, message: impl Into<String>) -> ProduceFailure {
     ProduceFailure { message: Some(message.into()), ..code.into() }
 }
 
-impl Verified {
+impl TxnVerification {
     /// Asks the coordinator, once, about the partitions in which the transaction is not open yet.
     pub(super) async fn of(
         broker: &Broker,
@@ -82,16 +82,16 @@ impl Verified {
             results.insert(name, guard);
         }
         let Some(transactional_writer) = writer.as_ref().filter(|_| !unopened.is_empty()) else {
-            return Self { results, writer, keeps_times: call.can_repeat };
+            return Self { results, writer, keeps_times: call.can_retry };
         };
         let coordinator = broker.context.coordinators.transactions();
         let (rejected, why) = match coordinator.enlist(transactional_writer, unopened.clone()).await
         {
-            Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
-            Err(error) => (unopened, explain(error, call.version)),
+            Ok(missing) => (missing, produce_failure_for(ErrorCode::TransactionAbortable, call.version)),
+            Err(error) => (unopened, produce_failure_for(error, call.version)),
         };
         results.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
-        Self { results, writer, keeps_times: call.can_repeat }
+        Self { results, writer, keeps_times: call.can_retry }
     }
 
     /// Fails if the partition's transactional batch was rejected.
@@ -117,13 +117,13 @@ impl Verified {
             return Ok(None);
         }
         // A request may name a partition twice, with different producers.
-        let is_own =
+        let is_same_producer =
             |guard: &TxnGuard| guard.producer() == (header.producer_id, header.producer_epoch);
         let guard = self.results.get(partition.topic_partition()).cloned().transpose()?;
-        match guard.filter(is_own).zip(self.writer.as_ref()) {
+        match guard.filter(is_same_producer).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
                 let repeats = |stored: &Bytes| have_same_records(batch, stored, self.keeps_times);
-                writer.screen(partition, &mut guard, &repeats).map_err(explain_late)?;
+                writer.screen(partition, &mut guard, &repeats).map_err(late_batch_failure)?;
                 Ok(Some(guard))
             }
             None => {
@@ -155,7 +155,7 @@ fn transactional_batches(
     batches
 }
 
-fn explain_late(why: Late) -> ProduceFailure {
+fn late_batch_failure(why: Late) -> ProduceFailure {
     match why {
         Late::Contradicted => failure(
             ErrorCode::InvalidTxnState,
@@ -170,10 +170,10 @@ fn explain_late(why: Late) -> ProduceFailure {
 }
 
 /// The coordinator's error, as a code that producers of this version handle in a Produce response.
-fn explain(error: ErrorCode, version: i16) -> ProduceFailure {
+fn produce_failure_for(error: ErrorCode, version: i16) -> ProduceFailure {
     match error {
         ErrorCode::TransactionAbortable => failure(
-            transactions::abortable_as(error, version >= ABORTABLE_SINCE),
+            transactions::abortable_error_for_client(error, version >= ABORTABLE_SINCE),
             "the partition was not added to the transaction",
         ),
         ErrorCode::ProducerFenced => failure(

@@ -1,6 +1,6 @@
 //! Authorises a change of a group's dead-letter configs.
 
-use super::Refused;
+use super::ResourceError;
 use crate::delivery::author::Author;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -18,7 +18,7 @@ pub(super) async fn author(
     group: &str,
     change: &ConfigChange,
     [before, after]: [Option<DeadLetters>; 2],
-) -> Result<Option<String>, Refused> {
+) -> Result<Option<String>, ResourceError> {
     let Some(after) = after else { return Ok(None) };
     let is_new = before.is_none_or(|before| {
         before.topic != after.topic || (after.copies_record && !before.copies_record)
@@ -41,20 +41,20 @@ async fn check(
     call: &Call,
     group: &str,
     letters: &DeadLetters,
-) -> Result<Option<String>, Refused> {
+) -> Result<Option<String>, ResourceError> {
     let image = broker.context.metadata.image();
     let shares = broker.context.coordinators.shares();
     let mut sources = Vec::new();
     if call.access.is_restricted() && letters.copies_record {
         let rows = shares.progress(group, false).await;
         let rows =
-            rows.map_err(|error| Refused { code: error.code, message: error.message.to_string() })?;
+            rows.map_err(|error| ResourceError { code: error.code, message: error.message.to_string() })?;
         sources.extend(
             rows.iter().filter_map(|row| Some(image.topic_by_id(row.0.topic)?.name.as_str())),
         );
     }
     let author = Author::of(&call.session);
-    let denied = |message| Refused { code: ErrorCode::TopicAuthorizationFailed, message };
+    let denied = |message| ResourceError { code: ErrorCode::TopicAuthorizationFailed, message };
     let enforced = image.enforced(broker.context.node_id, &broker.context.config);
     author.check(&broker.policy, &image, enforced, letters, &sources).map_err(denied)?;
     Ok(broker.policy.is_enabled().then(|| author.encode()))

@@ -1,6 +1,6 @@
 //! Describes and alters this node's log levels (KIP-412). Changes last until the node stops.
 
-use super::Refused;
+use super::ResourceError;
 use purlin_base::env::loggers::{self, LEVELS, ROOT};
 use purlin_base::protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use purlin_base::protocol::{ErrorCode, Str};
@@ -21,12 +21,12 @@ pub(in super::super) fn describe() -> Vec<DescribeConfigsResourceResult> {
 }
 
 /// Applies all operations, or none.
-pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), Refused> {
+pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), ResourceError> {
     let ConfigChange::Incremental(ops) = change else {
-        return Err(Refused::invalid_request("log levels need IncrementalAlterConfigs"));
+        return Err(ResourceError::invalid_request("log levels need IncrementalAlterConfigs"));
     };
     let known = loggers::levels();
-    let invalid_config = |message| Refused { code: ErrorCode::InvalidConfig, message };
+    let invalid_config = |message| ResourceError { code: ErrorCode::InvalidConfig, message };
     let check = |op: &ConfigOp| {
         if matches!(op.kind, ConfigOpKind::Set | ConfigOpKind::Delete)
             && !known.contains_key(&op.name)
@@ -46,7 +46,7 @@ pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), Re
                 }
             }
             (ConfigOpKind::Delete, _) if op.name != ROOT => Ok((op.name.clone(), None)),
-            _ => Err(Refused::invalid_request(
+            _ => Err(ResourceError::invalid_request(
                 "a logger can only be set to a level, or, except for root, deleted",
             )),
         }

@@ -1,6 +1,6 @@
 //! Describes and alters the configs of groups and client metrics subscriptions.
 
-use super::Refused;
+use super::ResourceError;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::context::Context;
@@ -30,7 +30,7 @@ pub(in super::super) fn describe(
 ) -> Vec<DescribeConfigsResourceResult> {
     let unset = ConfigMap::new();
     let set = image.state().named_configs(resource).unwrap_or(&unset);
-    let own =
+    let resource_source =
         if matches!(resource, Named::Group(_)) { SOURCE_GROUP } else { SOURCE_CLIENT_METRICS };
     let statics = context.statics();
     let broker = image.config_layers(None, context.node_id, &statics).describe_broker();
@@ -42,7 +42,7 @@ pub(in super::super) fn describe(
             ..Default::default()
         };
         let value =
-            set.get(definition.name()).map(|value| synonym(definition.name(), Some(value), own));
+            set.get(definition.name()).map(|value| synonym(definition.name(), Some(value), resource_source));
         let inherited = broker
             .iter()
             .filter(|entry| definition.synonyms.iter().any(|synonym| synonym.name == entry.name))
@@ -66,13 +66,13 @@ pub(in super::super) fn describe(
 
 /// Once three quarters of the capacity for such resources are used, refuses users who have added
 /// many.
-fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
+fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), ResourceError> {
     let is_nearly_full = count > named::RESOURCES_MAX / 4 * 3;
     if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_nearly_full) {
         return Ok(());
     }
     let message = "this user may configure no more groups; delete unused configs".to_owned();
-    Err(Refused { code: purlin_base::protocol::ErrorCode::PolicyViolation, message })
+    Err(ResourceError { code: purlin_base::protocol::ErrorCode::PolicyViolation, message })
 }
 
 /// Applies the changes, and returns one outcome for each.
@@ -81,7 +81,7 @@ pub(super) async fn alter(
     call: &Call,
     changes: &[(Named, ConfigChange)],
     validate_only: bool,
-) -> Vec<Result<(), Refused>> {
+) -> Vec<Result<(), ResourceError>> {
     let context = &node.context;
     let mut outcomes = vec![Ok(()); changes.len()];
     let mut pending: Vec<usize> = (0..changes.len()).collect();
@@ -123,11 +123,11 @@ pub(super) async fn alter(
                     if result.as_ref().is_err_and(|why| why.kind == RefusalKind::NotAttempted) {
                         pending.push(index);
                     }
-                    outcomes[index] = result.map_err(Refused::from);
+                    outcomes[index] = result.map_err(ResourceError::from);
                 }
             }
             Err(error) => {
-                let refused = Refused::from(error);
+                let refused = ResourceError::from(error);
                 indexes.into_iter().for_each(|index| outcomes[index] = Err(refused.clone()));
             }
         }

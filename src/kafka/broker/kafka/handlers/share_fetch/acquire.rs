@@ -8,23 +8,24 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::request::{Refusal, Scope};
-use crate::delivery::{Error, FetchedRecords, Limits, PartitionId, Queue, Waiting};
+use super::request::{Refusal, ShareRequest};
+use crate::delivery::{Error, FetchedRecords, Limits, Queue, Waiting};
 use crate::limits::delivery::{RETRY_MS, STORE_WAIT_MS};
 use purlin_admin_api::receipts::FetchMode;
 use purlin_base::env::budget::Lease;
 use purlin_base::env::spawn;
 use purlin_base::limits::BATCH_BYTES_MAX_DEFAULT;
+use purlin_base::types::PartitionId;
 
 /// How long a fetch waits for memory, if it asked for no longer wait itself.
 const MEMORY_WAIT_MS: u64 = 1_000;
-/// How long a `Kind::Watch` fetch that found jobs delays waking the next fetch, so that its
+/// How long a `FetchKind::Watch` fetch that found jobs delays waking the next fetch, so that its
 /// sender's following fetch is not always behind other members.
 const WATCH_TURN_MS: u64 = 20;
 
 /// How a fetch relates to the records that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FetchKind {
     /// The fetch acquires records, and a share session holds their locks.
     Session,
     /// The fetch acquires records, and receipts hold their locks.
@@ -33,7 +34,7 @@ pub(super) enum Kind {
     Watch,
 }
 
-impl Kind {
+impl FetchKind {
     pub(super) fn of(mode: Option<FetchMode>) -> Self {
         match mode {
             None => Self::Session,
@@ -63,14 +64,14 @@ pub(super) struct AcquireParams {
     /// Whether the worker has no records from another fetch yet, so that a last attempt may be
     /// sent.
     pub(super) is_first: bool,
-    pub(super) kind: Kind,
+    pub(super) kind: FetchKind,
 }
 
 /// One partition of a fetch.
-pub(super) struct Slot {
+pub(super) struct PartitionFetch {
     pub(super) id: PartitionId,
     pub(super) outcome: Option<Result<FetchedRecords, Refusal>>,
-    kind: Kind,
+    kind: FetchKind,
     /// Whether the partition is new to the session. The group may have been reset while the member
     /// was away, so the queue must then be confirmed even if it has no records.
     is_new: bool,
@@ -78,14 +79,14 @@ pub(super) struct Slot {
     has_records: bool,
     /// Whether the fetch must poll, because nothing will wake it for this partition.
     needs_poll: bool,
-    /// Why the last take brought no records although there may be some. It does not end the fetch,
-    /// or clients would spin through an outage of the bucket.
+    /// Why the last attempt acquired no records although there may be some. It does not end the
+    /// fetch, or clients would spin through an outage of the bucket.
     unreadable: Option<Error>,
 }
 
-impl Slot {
+impl PartitionFetch {
     /// Finds out whether the partition has records that this node may deliver.
-    async fn prepare(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) {
+    async fn prepare(&mut self, scope: &ShareRequest<'_>, wake: &Arc<Notify>) {
         (self.has_records, self.needs_poll) = (false, false);
         self.unreadable = None;
         // This is checked each time, so that a revoked ACL also reaches a fetch that waits.
@@ -95,12 +96,12 @@ impl Slot {
         }
         let wait = Duration::from_millis(STORE_WAIT_MS);
         let attempt = async {
-            match self.try_acquire(scope, wake).await {
+            match self.check_for_records(scope, wake).await {
                 // After a reset or a new leader epoch, this node may still lead.
                 Err(Error::Fenced | Error::NotLeader | Error::NoState)
                     if self.queue.take().is_some() =>
                 {
-                    self.try_acquire(scope, wake).await
+                    self.check_for_records(scope, wake).await
                 }
                 result => result,
             }
@@ -111,7 +112,7 @@ impl Slot {
         }
     }
 
-    async fn try_acquire(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
+    async fn check_for_records(&mut self, scope: &ShareRequest<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
         let queue = match &mut self.queue {
             Some((queue, waiting)) => {
                 waiting.renew();
@@ -119,22 +120,22 @@ impl Slot {
             }
             None => {
                 let queue = scope.queue(self.id).await?;
-                if self.kind != Kind::Session {
-                    queue.note_poll();
+                if self.kind != FetchKind::Session {
+                    queue.record_poll();
                 }
-                self.queue = Some((Arc::clone(&queue), queue.wait_with(wake)));
+                self.queue = Some((Arc::clone(&queue), queue.register_waiter(wake)));
                 queue
             }
         };
         let has_records = queue.has_records()?;
-        if self.is_new || (has_records && self.kind != Kind::Watch) {
+        if self.is_new || (has_records && self.kind != FetchKind::Watch) {
             queue.confirm(scope.call.received_at).await?;
             self.is_new = false;
         }
         Ok(has_records)
     }
 
-    fn fail(&mut self, scope: &Scope<'_>, error: Error) {
+    fn fail(&mut self, scope: &ShareRequest<'_>, error: Error) {
         if self.kind.retries(&error) {
             self.needs_poll = true;
         } else {
@@ -149,10 +150,10 @@ impl Slot {
 
 /// Returns the partitions with their outcomes, and the lease that covers their records.
 pub(super) async fn acquire(
-    scope: &Scope<'_>,
+    scope: &ShareRequest<'_>,
     params: &AcquireParams,
-) -> (Vec<Slot>, Option<Lease>) {
-    let slot = |&(id, is_new)| Slot {
+) -> (Vec<PartitionFetch>, Option<Lease>) {
+    let slot = |&(id, is_new)| PartitionFetch {
         id,
         outcome: None,
         kind: params.kind,
@@ -162,33 +163,33 @@ pub(super) async fn acquire(
         needs_poll: false,
         unreadable: None,
     };
-    let mut slots: Vec<Slot> = scope.member.partitions.iter().map(slot).collect();
+    let mut slots: Vec<PartitionFetch> = scope.member.partitions.iter().map(slot).collect();
     let wake = Arc::new(Notify::new());
     let mut lease = None;
     while !slots.is_empty() {
-        let mut looks = Vec::with_capacity(slots.len());
+        let mut preparations = Vec::with_capacity(slots.len());
         for slot in &mut slots {
-            looks.push(slot.prepare(scope, &wake));
+            preparations.push(slot.prepare(scope, &wake));
         }
-        join_all(looks).await;
+        join_all(preparations).await;
         // Records for a replaced session would stay locked, unseen, until they expire.
         if !scope.delivery.is_current(&scope.member) {
             break;
         }
         let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
         let is_last = has_failed || Instant::now() >= params.deadline;
-        if params.kind == Kind::Watch {
-            announce(&mut slots);
+        if params.kind == FetchKind::Watch {
+            report_ready_partitions(&mut slots);
         } else if slots.iter().any(|slot| slot.has_records)
             && (is_last || has_enough(&slots, params))
         {
             // A batch that is larger than all limits is returned alone, so memory for one batch is
             // reserved.
-            let mut least = BATCH_BYTES_MAX_DEFAULT as usize;
+            let mut batch_bytes_min = BATCH_BYTES_MAX_DEFAULT as usize;
             lease = loop {
-                match take(scope, params, &mut slots, &wake, least).await {
+                match reserve_and_acquire(scope, params, &mut slots, &wake, batch_bytes_min).await {
                     Ok(lease) => break lease,
-                    Err(larger) => least = larger,
+                    Err(larger) => batch_bytes_min = larger,
                 }
             };
         }
@@ -213,7 +214,7 @@ pub(super) async fn acquire(
 }
 
 /// Lists the partitions that have records, and wakes their next fetches only a moment later.
-fn announce(slots: &mut [Slot]) {
+fn report_ready_partitions(slots: &mut [PartitionFetch]) {
     let mut turns = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.has_records) {
         slot.outcome = Some(Ok(FetchedRecords::default()));
@@ -227,10 +228,11 @@ fn announce(slots: &mut [Slot]) {
     }
 }
 
-fn has_enough(slots: &[Slot], params: &AcquireParams) -> bool {
+/// Whether the ready partitions have the fetch's minimum number of bytes.
+fn has_enough(slots: &[PartitionFetch], params: &AcquireParams) -> bool {
     let mut missing = params.bytes_min;
     params.bytes_min <= 1
-        || slots.iter().filter_map(Slot::ready).any(|queue| {
+        || slots.iter().filter_map(PartitionFetch::ready).any(|queue| {
             // An error counts as enough, so that taking the records reports it.
             missing = missing.saturating_sub(queue.bytes_ready(missing).unwrap_or(missing));
             missing == 0
@@ -238,15 +240,15 @@ fn has_enough(slots: &[Slot], params: &AcquireParams) -> bool {
 }
 
 /// Reserves memory and acquires records from the ready slots. Fails with the size of the first
-/// batch, if that exceeds both `least` and the reservation.
-async fn take(
-    scope: &Scope<'_>,
+/// batch, if that exceeds both `batch_bytes_min` and the reservation.
+async fn reserve_and_acquire(
+    scope: &ShareRequest<'_>,
     params: &AcquireParams,
-    slots: &mut [Slot],
+    slots: &mut [PartitionFetch],
     wake: &Notify,
-    least: usize,
+    batch_bytes_min: usize,
 ) -> Result<Option<Lease>, usize> {
-    let reserving = scope.broker.hooks.pools.responses.take(params.bytes_max, least);
+    let reserving = scope.broker.hooks.pools.responses.take(params.bytes_max, batch_bytes_min);
     let until = params.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
     let Ok(mut lease) = timeout_at(until, reserving).await else {
         let ready = slots.iter_mut().filter(|slot| slot.has_records);
@@ -254,7 +256,7 @@ async fn take(
         return Ok(None);
     };
     let batch = &Arc::new(BatchLimit::default());
-    batch.allow(lease.bytes().max(least));
+    batch.allow(lease.bytes().max(batch_bytes_min));
     let mut limits = Limits {
         batch,
         records_max: params.records_max,
@@ -265,24 +267,24 @@ async fn take(
     let mut total = 0;
     for slot in &mut *slots {
         let Some(queue) = slot.ready() else { continue };
-        match queue.take(scope.member.owner, limits).await {
-            Ok(taken) if taken.records > 0 => {
-                total += taken.batches.len();
-                limits.bytes_max = limits.bytes_max.saturating_sub(taken.batches.len());
-                limits.records_max -= taken.records;
+        match queue.acquire_records(scope.member.owner, limits).await {
+            Ok(fetched) if fetched.records > 0 => {
+                total += fetched.batches.len();
+                limits.bytes_max = limits.bytes_max.saturating_sub(fetched.batches.len());
+                limits.records_max -= fetched.records;
                 limits.is_first = false;
-                let is_full = taken.is_alone || limits.records_max <= 0 || limits.bytes_max == 0;
+                let is_full = fetched.is_alone || limits.records_max <= 0 || limits.bytes_max == 0;
                 slot.queue.iter_mut().for_each(|(_, waiting)| waiting.got_records());
-                slot.outcome = Some(Ok(taken));
+                slot.outcome = Some(Ok(fetched));
                 if is_full {
                     break;
                 }
             }
-            Ok(taken) if taken.has_more => {
+            Ok(fetched) if fetched.has_more => {
                 slot.unreadable = Some(Error::Unavailable);
                 wake.notify_one();
             }
-            Ok(taken) if taken.is_downloading => slot.unreadable = Some(Error::Downloading),
+            Ok(fetched) if fetched.is_downloading => slot.unreadable = Some(Error::Downloading),
             Ok(_) => {}
             Err(error @ Error::Storage(_)) => {
                 (slot.unreadable, slot.needs_poll) = (Some(error), true)
@@ -295,8 +297,8 @@ async fn take(
     }
     lease.shrink_to(total);
     for slot in slots {
-        if let (Some(queue), Some(Ok(taken))) = (slot.ready(), &mut slot.outcome)
-            && let Err(error) = queue.wait_for_stored_locks(scope.member.owner, taken).await
+        if let (Some(queue), Some(Ok(fetched))) = (slot.ready(), &mut slot.outcome)
+            && let Err(error) = queue.wait_for_stored_locks(scope.member.owner, fetched).await
         {
             slot.outcome = None;
             slot.fail(scope, error);

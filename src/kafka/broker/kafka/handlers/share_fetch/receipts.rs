@@ -8,14 +8,15 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::request::{Acks, Refusal, Scope};
+use super::request::{Acks, Refusal, ShareRequest};
 use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
-use crate::delivery::{Error, PartitionId};
+use crate::delivery::Error;
 use crate::limits::delivery::STORE_WAIT_MS;
 use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
 use purlin_admin_api::tags::RECEIPT_TAG;
 use purlin_base::protocol::TaggedFields;
 use purlin_base::protocol::messages::share_fetch::AcknowledgementBatch;
+use purlin_base::types::PartitionId;
 
 /// The receipt mode of a request, or `None` in a share session. A ShareAcknowledge has an empty
 /// tag.
@@ -39,19 +40,19 @@ fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
 
 /// Applies and stores all acknowledgements. Returns a byte for each, which is 1 if it is lost.
 pub(in crate::kafka::handlers) async fn acknowledge_receipts(
-    scope: &Scope<'_>,
+    scope: &ShareRequest<'_>,
     acks: &Acks,
 ) -> BTreeMap<PartitionId, Result<Bytes, Refusal>> {
     let mut all = Vec::new();
     for (id, batches) in acks {
-        all.push(redeem_in(scope, *id, batches));
+        all.push(acknowledge_partition(scope, *id, batches));
     }
     let results = join_all(all).await;
     acks.keys().copied().zip(results).collect_tree()
 }
 
-async fn redeem_in(
-    scope: &Scope<'_>,
+async fn acknowledge_partition(
+    scope: &ShareRequest<'_>,
     id: PartitionId,
     batches: &[AcknowledgementBatch],
 ) -> Result<Bytes, Refusal> {
@@ -64,7 +65,7 @@ async fn redeem_in(
     match result.unwrap_or(Err(Error::Unavailable)) {
         Ok(results) => Ok(results
             .iter()
-            .map(|redemption| u8::from(*redemption == ReceiptAckResult::Lost))
+            .map(|ack_result| u8::from(*ack_result == ReceiptAckResult::Lost))
             .collect()),
         // The group was deleted, and its locks with it.
         Err(Error::NoState) => Ok(vec![1; acks.len()].into()),

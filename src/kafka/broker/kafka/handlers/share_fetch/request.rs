@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::delivery::state::{Ack, AckError, AckKind};
-use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
+use crate::delivery::{self, Delivery, Member, Queue, SessionError};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::view::{LeaderHint, View};
@@ -20,7 +20,7 @@ use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareLeader, ShareNodeEndpoint,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, TopicPartition};
+use purlin_base::types::{Offset, PartitionId, TopicPartition};
 use purlin_coordinator::share::Key;
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_security::access::{Operation, Resource};
@@ -156,27 +156,27 @@ fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, 
 }
 
 /// An admitted request.
-pub(in crate::kafka::handlers) struct Scope<'a> {
+pub(in crate::kafka::handlers) struct ShareRequest<'a> {
     pub(in crate::kafka::handlers) broker: &'a Broker,
     pub(in crate::kafka::handlers) call: &'a Call,
     pub(in crate::kafka::handlers) delivery: &'a Arc<Delivery>,
     pub(in crate::kafka::handlers) member: Member,
 }
 
-impl Scope<'_> {
+impl ShareRequest<'_> {
     /// The name of a partition that exists and that the sender may read.
-    pub(super) fn resolve(&self, (topic, index): PartitionId) -> Result<TopicPartition, Refusal> {
+    pub(super) fn resolve(&self, id: PartitionId) -> Result<TopicPartition, Refusal> {
         let image = self.broker.context.metadata.image();
-        let topic = image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = image.topic_by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         if !self.call.access.may_read(&topic.name) {
             return Err(ErrorCode::TopicAuthorizationFailed.into());
         }
-        topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        Ok(TopicPartition::new(topic.name.clone(), index))
+        topic.partition(id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok(TopicPartition::new(topic.name.clone(), id.partition))
     }
 
     pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
-        let key = Key { group: Arc::clone(&self.member.group), topic: id.0, partition: id.1 };
+        let key = Key { group: Arc::clone(&self.member.group), topic: id.topic_id, partition: id.partition };
         self.delivery.queue(&key, self.call.owner(&self.call.client_host)).await
     }
 
@@ -220,7 +220,7 @@ impl Scope<'_> {
     }
 
     /// The leader to try after `code`, whose address is added to `endpoints` (KIP-951).
-    pub(in crate::kafka::handlers) fn leader_after(
+    pub(in crate::kafka::handlers) fn leader_hint_for(
         &self,
         id: PartitionId,
         code: ErrorCode,
