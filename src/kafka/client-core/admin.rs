@@ -1,8 +1,8 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 //!
-//! [`Admin`] has the client's promised API. What only Purlin's own crates need is in small families,
-//! such as [`Users`], which an accessor returns: `admin.users().list()`. A family borrows its client
-//! and is `Copy`, so the future of a call may outlive the expression that made it.
+//! [`Admin`] has the client's promised API. What only Purlin's own crates need is in small helper
+//! types, such as [`Users`], which an accessor returns: `admin.users().list()`. Each borrows its
+//! client and is `Copy`, so the future of a call may outlive the expression that made it.
 
 mod access;
 pub mod assessment;
@@ -38,8 +38,8 @@ use super::cluster::{Cluster, Snapshot, TopicInfo};
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, Lookup, OffsetQuery, StartAt, list_offsets};
 use super::{Address, Error, requests};
-use controller::moved;
-use errors::{check, left_out};
+use controller::is_not_controller;
+use errors::{check, omitted_error};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -82,7 +82,7 @@ pub struct CreatedTopic {
     pub replication_factor: Option<i16>,
 }
 
-/// Which thing a setting belongs to.
+/// The resource that a setting belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     /// A topic by name.
@@ -91,7 +91,7 @@ pub enum Resource {
     Broker(Option<NodeId>),
 }
 
-/// A setting as it applies.
+/// A setting with its effective value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
     /// The name.
@@ -109,13 +109,13 @@ pub struct ConfigEntry {
 /// A change of one setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Gives it a value.
+    /// Sets the value.
     Set(String, String),
-    /// Back to the default.
+    /// Restores the default.
     Delete(String),
     /// Adds to a list.
     Append(String, String),
-    /// Takes from a list.
+    /// Removes from a list.
     Subtract(String, String),
 }
 
@@ -170,10 +170,10 @@ impl Admin {
             value: Some(Str::from(value.as_str())),
             ..CreatableTopicConfig::default()
         };
-        let creatable = topic.on_wire(topic.configs.iter().map(config).collect());
+        let creatable = topic.to_wire(topic.configs.iter().map(config).collect());
         let response = self.create_topics(vec![creatable], validate_only).await?;
         let what = format!("creating topic '{}'", topic.name);
-        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
+        let Some(result) = response.topics.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         Ok(CreatedTopic {
             id: result.topic_id,
@@ -192,7 +192,7 @@ impl Admin {
         let request =
             CreateTopicsRequest { topics, timeout_ms, validate_only, ..Default::default() };
         controller::call(&self.cluster, &request, |response| {
-            response.topics.iter().any(|row| moved(row.error_code))
+            response.topics.iter().any(|row| is_not_controller(row.error_code))
         })
         .await
     }
@@ -221,11 +221,11 @@ impl Admin {
             ..CreatePartitionsRequest::default()
         };
         let response = controller::call(&self.cluster, &request, |response| {
-            response.results.iter().any(|topic| moved(topic.error_code))
+            response.results.iter().any(|topic| is_not_controller(topic.error_code))
         })
         .await?;
         let what = format!("adding partitions to topic '{name}'");
-        let Some(result) = response.results.first() else { return Err(left_out(what)) };
+        let Some(result) = response.results.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -246,15 +246,15 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn describe_group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>, Error> {
-        self.read_configs(Configured::group(group), false).await
+        self.read_configs(ConfigResource::group(group), false).await
     }
 
     async fn read_configs(
         &self,
-        resource: Configured,
+        resource: ConfigResource,
         documentation: bool,
     ) -> Result<Vec<ConfigEntry>, Error> {
-        let Configured { resource_type, name, broker, shown } = resource;
+        let ConfigResource { resource_type, name, broker, label } = resource;
         let mut request = requests::describe_configs(resource_type, &[&name], None);
         request.include_documentation = documentation;
         let response = match broker {
@@ -262,8 +262,8 @@ impl Admin {
             Some(node) => self.cluster.broker(node).await?.call(&request).await?,
             _ => self.cluster.call_any(&request).await?,
         };
-        let what = format!("the settings of {shown}");
-        let Some(result) = response.results.first() else { return Err(left_out(what)) };
+        let what = format!("the settings of {label}");
+        let Some(result) = response.results.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<ConfigEntry> = result
             .configs
@@ -303,21 +303,21 @@ impl Admin {
         changes: &[ConfigChange],
         validate_only: bool,
     ) -> Result<(), Error> {
-        self.change_configs(Configured::group(group), changes, validate_only).await
+        self.change_configs(ConfigResource::group(group), changes, validate_only).await
     }
 
     async fn change_configs(
         &self,
-        resource: Configured,
+        resource: ConfigResource,
         changes: &[ConfigChange],
         validate_only: bool,
     ) -> Result<(), Error> {
-        let Configured { resource_type, name, broker, shown } = resource;
+        let ConfigResource { resource_type, name, broker, label } = resource;
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
                 resource_type,
                 resource_name: Str::from(name.as_str()),
-                configs: changes.iter().map(ConfigChange::on_wire).collect(),
+                configs: changes.iter().map(ConfigChange::to_wire).collect(),
                 ..AlterConfigsResource::default()
             }],
             validate_only,
@@ -330,14 +330,14 @@ impl Admin {
                 Err(_) => self.cluster.call_any(&request).await?,
             },
             _ => {
-                let moved = |response: &IncrementalAlterConfigsResponse| {
-                    response.responses.iter().any(|resource| moved(resource.error_code))
+                let should_retry = |response: &IncrementalAlterConfigsResponse| {
+                    response.responses.iter().any(|resource| is_not_controller(resource.error_code))
                 };
-                controller::call(&self.cluster, &request, moved).await?
+                controller::call(&self.cluster, &request, should_retry).await?
             }
         };
-        let what = format!("changing settings of {shown}");
-        let Some(result) = response.responses.first() else { return Err(left_out(what)) };
+        let what = format!("changing settings of {label}");
+        let Some(result) = response.responses.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -414,16 +414,16 @@ impl Admin {
     /// Those of [`list_offsets`].
     pub async fn offsets(&self, name: &str) -> Result<BTreeMap<i32, (Offset, Offset)>, Error> {
         let topic = self.cluster.require_topic(name).await?;
-        let led: Vec<i32> = (0_i32..)
+        let led_partitions: Vec<i32> = (0_i32..)
             .zip(&topic.partitions)
             .filter(|(_, partition)| partition.leader.is_some())
             .map(|(number, _)| number)
             .collect();
         let isolation = Isolation::ReadUncommitted;
         let earliest =
-            list_offsets(&self.cluster, name, &led, OffsetQuery::Earliest, isolation).await?;
+            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Earliest, isolation).await?;
         let latest =
-            list_offsets(&self.cluster, name, &led, OffsetQuery::Latest, isolation).await?;
+            list_offsets(&self.cluster, name, &led_partitions, OffsetQuery::Latest, isolation).await?;
         Ok(earliest
             .into_iter()
             .filter_map(|(number, start)| Some((number, (start, *latest.get(&number)?))))
@@ -449,7 +449,7 @@ impl Admin {
         Quotas::new(&self.cluster)
     }
 
-    /// Reads the state of the controller's rebalancer, and gives it orders.
+    /// Reads the state of the controller's rebalancer, and sends it commands.
     pub fn rebalancer(&self) -> Rebalancer<'_> {
         Rebalancer::new(&self.cluster)
     }
@@ -503,9 +503,9 @@ impl Admin {
             replication_factor: None,
             configs: Vec::new(),
         };
-        let response = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
+        let response = self.create_topics(vec![topic.to_wire(Vec::new())], true).await?;
         let what = format!("creating topic '{name}'");
-        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
+        let Some(result) = response.topics.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         let mut values = BTreeMap::new();
         for config in result.configs.iter().flatten() {
@@ -517,17 +517,17 @@ impl Admin {
     }
 
     /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
-    /// ignores their configs and other faults.
+    /// ignores their configs and any other errors.
     pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
-        let creatable = topics.iter().map(|topic| topic.on_wire(Vec::new())).collect();
+        let creatable = topics.iter().map(|topic| topic.to_wire(Vec::new())).collect();
         let rows = self.create_topics(creatable, true).await?.topics;
         let refused = rows.iter().find(|row| row.error_code == ErrorCode::PolicyViolation);
         let what = format!("creating {} topics", topics.len());
         refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
     }
 
-    /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot tell, as a new one
-    /// without enough in-sync replicas cannot.
+    /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot report their
+    /// offsets, such as a new leader without enough in-sync replicas.
     pub async fn known_offsets(
         &self,
         name: &str,
@@ -540,9 +540,9 @@ impl Admin {
         let lookup = Lookup { cluster, topic: name, isolation, accepts_read_only: false };
         let count = cluster.require_topic(name).await?.partitions.len() as i32;
         let mut known = BTreeMap::new();
-        for (node, led) in lookup.by_leader(0..count) {
-            let starts = lookup.at_leader(node, &led, OffsetQuery::Earliest).await;
-            let ends = lookup.at_leader(node, &led, OffsetQuery::Latest).await;
+        for (node, led_partitions) in lookup.by_leader(0..count) {
+            let starts = lookup.at_leader(node, &led_partitions, OffsetQuery::Earliest).await;
+            let ends = lookup.at_leader(node, &led_partitions, OffsetQuery::Latest).await;
             let mut ends = BTreeMap::of(ends.unwrap_or_default());
             let range = |(index, start): (i32, Result<Offset, Error>)| {
                 Some((index, (start.ok()?, ends.remove(&index)?.ok()?)))
@@ -558,35 +558,35 @@ impl Admin {
 const ALL_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// A [`Resource`] or a group, as a request names it.
-struct Configured {
+struct ConfigResource {
     resource_type: i8,
     name: String,
     /// The broker, if the configs are its own.
     broker: Option<NodeId>,
-    shown: String,
+    label: String,
 }
 
-impl Configured {
+impl ConfigResource {
     fn group(group: &str) -> Self {
         let name = group.to_owned();
-        let shown = format!("group '{group}'");
-        Self { resource_type: 32, name, broker: None, shown }
+        let label = format!("group '{group}'");
+        Self { resource_type: 32, name, broker: None, label }
     }
 }
 
-impl From<&Resource> for Configured {
+impl From<&Resource> for ConfigResource {
     fn from(resource: &Resource) -> Self {
         let (resource_type, name, broker) = match resource {
             Resource::Topic(name) => (2, name.clone(), None),
             Resource::Broker(Some(node)) => (4, node.to_string(), Some(*node)),
             Resource::Broker(None) => (4, String::new(), None),
         };
-        Self { resource_type, name, broker, shown: resource.to_string() }
+        Self { resource_type, name, broker, label: resource.to_string() }
     }
 }
 
 impl NewTopic {
-    fn on_wire(&self, configs: Vec<CreatableTopicConfig>) -> CreatableTopic {
+    fn to_wire(&self, configs: Vec<CreatableTopicConfig>) -> CreatableTopic {
         CreatableTopic {
             name: Str::from(&self.name),
             num_partitions: self.partitions.unwrap_or(-1),
@@ -619,7 +619,7 @@ impl ConfigChange {
         }
     }
 
-    fn on_wire(&self) -> AlterableConfig {
+    fn to_wire(&self) -> AlterableConfig {
         let (name, config_operation, value) = match self {
             Self::Set(name, value) => (name, 0, Some(value)),
             Self::Delete(name) => (name, 1, None),

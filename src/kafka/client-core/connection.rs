@@ -1,7 +1,7 @@
 //! One connection to one broker: TLS, version negotiation, pipelining, order, time limits.
 //!
-//! A broker answers the requests of a connection in their order, so the open requests stand in a
-//! queue. A request that is late would hold up all behind it: it closes the connection.
+//! A broker answers the requests of a connection in their order, so the requests in flight form a
+//! queue. A request that times out would block all later ones, so it closes the connection.
 
 mod login;
 
@@ -35,7 +35,7 @@ use tokio::time::Instant;
 /// Read buffer of one connection of the client.
 const CLIENT_READ_BUFFER_BYTES: usize = 64 * 1024;
 /// Bytes that a response's length field alone may make the client allocate.
-const CLIENT_FRAME_TRUST_BYTES: usize = 1024 * 1024;
+const FRAME_PREALLOCATION_BYTES_MAX: usize = 1024 * 1024;
 /// Write buffer of one connection of the client.
 const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -68,7 +68,7 @@ pub struct Connection(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     shared: Arc<Shared>,
-    outgoing: mpsc::Sender<Outgoing>,
+    outgoing: mpsc::Sender<OutgoingFrame>,
     /// Dropping it ends the two tasks.
     stop: Trigger,
     versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
@@ -80,54 +80,54 @@ struct Inner {
 #[derive(Debug)]
 struct Shared {
     address: Address,
-    open: Mutex<Open>,
+    in_flight: Mutex<InFlightRequests>,
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
     ended: OnceLock<Error>,
     /// How to log in. It is set once the API versions are known.
-    login: OnceLock<login::Plan>,
+    login: OnceLock<login::Config>,
     /// The total time spent reading from the socket, without the time waiting for data.
     taking_in_ns: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    correlation_next: i32,
-    waiting: VecDeque<Waiting>,
+struct InFlightRequests {
+    next_correlation_id: i32,
+    waiting: VecDeque<InFlightRequest>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct InFlightRequest {
     correlation_id: i32,
     response: oneshot::Sender<Bytes>,
     _permit: OwnedSemaphorePermit,
 }
 
-struct Outgoing {
+struct OutgoingFrame {
     chunks: Vec<Bytes>,
     /// Notified when the system has the bytes, for requests that get no response.
-    written: Option<Written>,
+    written: Option<WriteNotifier>,
 }
 
 /// The sender that reports a request as written, and the permit that the request holds until then.
-type Written = (oneshot::Sender<()>, OwnedSemaphorePermit);
+type WriteNotifier = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
 /// A request that was queued; wait for it to get the response.
 #[derive(Debug)]
 #[must_use = "the answer is lost otherwise"]
 pub struct Pending<R> {
-    queued: Queued,
+    queued: UntypedPending,
     request: PhantomData<fn() -> R>,
 }
 
 /// A [`Pending`] without its type, so that queueing and waiting are compiled once for all APIs.
 #[derive(Debug)]
-struct Queued {
+struct UntypedPending {
     connection: Connection,
     response: oneshot::Receiver<Bytes>,
     api: ApiKey,
     version: i16,
-    begun: Instant,
+    started: Instant,
     timeout: Duration,
 }
 
@@ -180,7 +180,7 @@ impl Connection {
         let (outgoing, queue) = mpsc::channel(limits::CLIENT_IN_FLIGHT_MAX);
         let shared = Arc::new(Shared {
             address: address.clone(),
-            open: Mutex::default(),
+            in_flight: Mutex::default(),
             permits: Arc::new(Semaphore::new(limits::CLIENT_IN_FLIGHT_MAX)),
             ended: OnceLock::new(),
             login: OnceLock::new(),
@@ -203,8 +203,8 @@ impl Connection {
         }))
     }
 
-    /// Asks for the served versions: first in the newest form, then in the one that the broker
-    /// names, at last in the oldest (KIP-511).
+    /// Asks for the served versions: first with the newest version of the request, then with the
+    /// one that the broker names, and finally with the oldest (KIP-511).
     async fn negotiate(&self) -> Result<(), Error> {
         let mut version = FIRST_API_VERSIONS;
         loop {
@@ -229,8 +229,8 @@ impl Connection {
             if !unsupported || version == 0 {
                 return Err(Error::refused("version exchange", response.error_code, None));
             }
-            let own = ApiKey::ApiVersions.to_i16();
-            let named = response.api_keys.iter().find(|api| api.api_key == own);
+            let api_key = ApiKey::ApiVersions.to_i16();
+            let named = response.api_keys.iter().find(|api| api.api_key == api_key);
             let offered = named.map_or(0, |api| api.max_version);
             version = if (0..version).contains(&offered) { offered } else { 0 };
         }
@@ -238,12 +238,12 @@ impl Connection {
 
     /// Logs in. The writer task does that before its next write, so this queues an empty write.
     async fn log_in(&self, credentials: &Credentials) -> Result<(), Error> {
-        let plan = login::Plan {
+        let config = login::Config {
             credentials: credentials.clone(),
             version: self.negotiated::<SaslAuthenticateRequest>(i16::MAX)?,
             client_id: self.0.client_id.clone(),
         };
-        let _ = self.0.shared.login.set(plan);
+        let _ = self.0.shared.login.set(config);
         self.write(Vec::new()).await
     }
 
@@ -251,7 +251,7 @@ impl Connection {
     /// broker may close the connection afterwards.
     pub(crate) async fn required_mechanisms(&self) -> Vec<Str> {
         let response = self.call(&SaslHandshakeRequest::default()).await.ok();
-        let response = response.filter(|one| one.error_code == ErrorCode::UnsupportedSaslMechanism);
+        let response = response.filter(|response| response.error_code == ErrorCode::UnsupportedSaslMechanism);
         response.map(|response| response.mechanisms).unwrap_or_default()
     }
 
@@ -330,7 +330,7 @@ impl Connection {
     /// [`Error::Disconnected`], [`Error::Unsupported`].
     pub async fn send_only<R: Request>(&self, request: &R, version_max: i16) -> Result<(), Error> {
         let version = self.negotiated::<R>(version_max)?;
-        let correlation_id = self.lock_open().next_id();
+        let correlation_id = self.lock_in_flight().next_id();
         let chunks = self.encode(request, version, correlation_id);
         self.write(chunks).await
     }
@@ -340,7 +340,7 @@ impl Connection {
         let permit = self.0.shared.permits.clone().acquire_owned().await;
         let permit = permit.map_err(|_| self.disconnected())?;
         let (sender, written) = oneshot::channel();
-        let outgoing = Outgoing { chunks, written: Some((sender, permit)) };
+        let outgoing = OutgoingFrame { chunks, written: Some((sender, permit)) };
         self.0.outgoing.send(outgoing).await.map_err(|_| self.disconnected())?;
         written.await.map_err(|_| self.disconnected())
     }
@@ -368,7 +368,7 @@ impl Connection {
         version: i16,
         permit: Option<OwnedSemaphorePermit>,
         encode: &dyn Fn(i32) -> Vec<Bytes>,
-    ) -> Result<Queued, Error> {
+    ) -> Result<UntypedPending, Error> {
         let permit = match permit {
             Some(permit) => permit,
             None => self.0.shared.permits.clone().try_acquire_owned().map_err(|_| {
@@ -383,25 +383,25 @@ impl Connection {
         };
         let (sender, response) = oneshot::channel();
         {
-            let mut open = self.lock_open();
+            let mut in_flight = self.lock_in_flight();
             if self.is_closed() {
                 return Err(self.disconnected());
             }
-            let correlation_id = open.next_id();
+            let correlation_id = in_flight.next_id();
             let chunks = encode(correlation_id);
             // The queue cannot be full: it has as many slots as there are permits.
             self.0
                 .outgoing
-                .try_send(Outgoing { chunks, written: None })
+                .try_send(OutgoingFrame { chunks, written: None })
                 .map_err(|_| self.disconnected())?;
-            open.waiting.push_back(Waiting { correlation_id, response: sender, _permit: permit });
+            in_flight.waiting.push_back(InFlightRequest { correlation_id, response: sender, _permit: permit });
         }
-        Ok(Queued {
+        Ok(UntypedPending {
             connection: self.clone(),
             response,
             api,
             version,
-            begun: Instant::now(),
+            started: Instant::now(),
             timeout: self.0.request_timeout,
         })
     }
@@ -410,8 +410,8 @@ impl Connection {
         encode_request(request, version, correlation_id, Some(&self.0.client_id))
     }
 
-    fn lock_open(&self) -> std::sync::MutexGuard<'_, Open> {
-        self.0.shared.open.lock().expect("invariant: nothing panics under this lock")
+    fn lock_in_flight(&self) -> std::sync::MutexGuard<'_, InFlightRequests> {
+        self.0.shared.in_flight.lock().expect("invariant: nothing panics under this lock")
     }
 
     fn disconnected(&self) -> Error {
@@ -444,9 +444,9 @@ impl<R: Request> Pending<R> {
     }
 }
 
-impl Queued {
+impl UntypedPending {
     async fn frame(self) -> Result<Bytes, Error> {
-        match tokio::time::timeout_at(self.begun + self.timeout, self.response).await {
+        match tokio::time::timeout_at(self.started + self.timeout, self.response).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(_)) => Err(self.connection.disconnected()),
             Err(_) => {
@@ -472,25 +472,25 @@ fn parse_response<R: Request>(
         .map_err(|error| Error::Protocol { address: address.clone(), cause: error.to_string() })
 }
 
-impl Open {
+impl InFlightRequests {
     fn next_id(&mut self) -> i32 {
-        let id = self.correlation_next;
-        self.correlation_next = if id == i32::MAX { 0 } else { id + 1 };
+        let id = self.next_correlation_id;
+        self.next_correlation_id = if id == i32::MAX { 0 } else { id + 1 };
         id
     }
 }
 
 impl Shared {
     fn disconnected(&self) -> Error {
-        self.ended.get().cloned().unwrap_or_else(|| self.ended_by("closed"))
+        self.ended.get().cloned().unwrap_or_else(|| self.disconnect_error("closed"))
     }
 
-    fn ended_by(&self, cause: &str) -> Error {
+    fn disconnect_error(&self, cause: &str) -> Error {
         Error::Disconnected { address: self.address.clone(), cause: cause.to_owned() }
     }
 
     fn end(&self, cause: &str) {
-        self.fail(self.ended_by(cause));
+        self.fail(self.disconnect_error(cause));
     }
 
     /// Marks the end and fails all open requests; the first error wins.
@@ -498,8 +498,8 @@ impl Shared {
         let _ = self.ended.set(error);
         self.permits.close();
         let waiting = {
-            let mut open = self.open.lock().expect("invariant: nothing panics under this lock");
-            std::mem::take(&mut open.waiting)
+            let mut in_flight = self.in_flight.lock().expect("invariant: nothing panics under this lock");
+            std::mem::take(&mut in_flight.waiting)
         };
         drop(waiting);
     }
@@ -507,7 +507,7 @@ impl Shared {
 
 async fn connect(address: &Address, security: &Security) -> Result<Stream, Error> {
     let disconnected =
-        |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
+        |error| Error::Disconnected { address: address.clone(), cause: describe_io_error(&error) };
     if let Some(dialer) = security.dialer() {
         return dialer.dial(address).await.map(Stream::Pipe).map_err(disconnected);
     }
@@ -528,7 +528,7 @@ fn tls_error(address: &Address, failure: &tls::Failure) -> Error {
 }
 
 /// Describes an I/O error, in plain words for the common ones.
-fn words(error: &io::Error) -> String {
+fn describe_io_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset by the peer".to_owned(),
@@ -545,7 +545,7 @@ async fn read_responses(
 ) {
     let is_pipe = matches!(read, ReadHalf::Pipe(_));
     let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_READ_BUFFER_BYTES };
-    let read = Timed { socket: read, shared: shared.clone() };
+    let read = TimedReader { socket: read, shared: shared.clone() };
     let mut read = BufReader::with_capacity(capacity, read);
     let mut is_first = true;
     let cause = loop {
@@ -566,7 +566,7 @@ async fn read_responses(
                 }
             }
             Ok(frame) => {
-                if let Err(cause) = hand_over(&shared, frame, is_pipe) {
+                if let Err(cause) = deliver_response(&shared, frame, is_pipe) {
                     break cause;
                 }
             }
@@ -579,7 +579,7 @@ async fn read_responses(
             // Later TLS errors are a broken connection, which a new one may cure.
             Err(error) => match tls::Failure::of(&error).filter(|_| is_first) {
                 Some(failure) => return shared.fail(tls_error(&shared.address, &failure)),
-                None => break words(&error),
+                None => break describe_io_error(&error),
             },
         }
         is_first = false;
@@ -588,28 +588,28 @@ async fn read_responses(
 }
 
 /// A socket that measures the time spent in reads that complete.
-struct Timed {
+struct TimedReader {
     socket: ReadHalf,
     shared: Arc<Shared>,
 }
 
-impl AsyncRead for Timed {
+impl AsyncRead for TimedReader {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let polled = Pin::new(&mut self.socket).poll_read(context, buffer);
         if polled.is_ready() {
-            let took_ns = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            let took_ns = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             self.shared.taking_in_ns.fetch_add(took_ns, Ordering::Relaxed);
         }
         polled
     }
 }
 
-async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
+async fn read_frame(read: &mut BufReader<TimedReader>) -> io::Result<Bytes> {
     let length = read.read_i32().await?;
     // The bytes start a TLS alert, so the peer is a TLS port.
     if length >> 16 == 0x1503 {
@@ -623,7 +623,7 @@ async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
             io::Error::new(io::ErrorKind::InvalidData, what)
         })?;
     // The buffer grows as bytes arrive, so that a false length allocates little.
-    let mut frame = BytesMut::with_capacity(length.min(CLIENT_FRAME_TRUST_BYTES));
+    let mut frame = BytesMut::with_capacity(length.min(FRAME_PREALLOCATION_BYTES_MAX));
     while frame.len() < length {
         if frame.capacity() == frame.len() {
             frame.reserve(frame.len().max(4096).min(length - frame.len()));
@@ -637,13 +637,13 @@ async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
 }
 
 /// Gives a frame to its request, which must be the oldest unless the connection is a pipe.
-fn hand_over(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String> {
+fn deliver_response(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String> {
     let correlation_id = (&frame[..4]).get_i32();
     let waiting = {
-        let mut open = shared.open.lock().expect("invariant: nothing panics under this lock");
+        let mut in_flight = shared.in_flight.lock().expect("invariant: nothing panics under this lock");
         let index =
-            open.waiting.iter().position(|request| request.correlation_id == correlation_id);
-        index.filter(|index| *index == 0 || is_pipe).and_then(|index| open.waiting.remove(index))
+            in_flight.waiting.iter().position(|request| request.correlation_id == correlation_id);
+        index.filter(|index| *index == 0 || is_pipe).and_then(|index| in_flight.waiting.remove(index))
     };
     let unexpected = || format!("a response with unexpected correlation id {correlation_id}");
     // The send fails only if the caller has stopped waiting.
@@ -655,14 +655,14 @@ async fn write_requests(
     shared: Arc<Shared>,
     write: WriteHalf,
     mut session: login::Session,
-    mut queue: mpsc::Receiver<Outgoing>,
+    mut queue: mpsc::Receiver<OutgoingFrame>,
     mut stopped: Shutdown,
 ) {
     let is_pipe = matches!(write, WriteHalf::Pipe(_));
     let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_WRITE_BUFFER_BYTES };
     let mut write = BufWriter::with_capacity(capacity, write);
     // Each entry holds a permit, which bounds this list.
-    let mut unflushed: Vec<Written> = Vec::new();
+    let mut unflushed: Vec<WriteNotifier> = Vec::new();
     loop {
         let outgoing = tokio::select! {
             outgoing = queue.recv() => outgoing,
@@ -671,7 +671,7 @@ async fn write_requests(
         let Some(outgoing) = outgoing else { return };
         let is_last = queue.is_empty();
         let writing = async {
-            let broken = |error| shared.ended_by(&words(&error));
+            let broken = |error| shared.disconnect_error(&describe_io_error(&error));
             session.renew(&shared, &mut write).await?;
             for chunk in &outgoing.chunks {
                 write.write_all(chunk).await.map_err(broken)?;

@@ -56,7 +56,7 @@ impl Coordinator {
         Error::refused(format!("{what} of {}", self.subject()), code, None)
     }
 
-    fn set(&self, node: Option<NodeId>) {
+    fn set_node(&self, node: Option<NodeId>) {
         *self.node.lock().expect("invariant: nothing panics under this lock") = node;
     }
 
@@ -73,14 +73,14 @@ impl Coordinator {
         let response = self.cluster.call_any(&find_coordinator(&self.group, self.key_type)).await?;
         // The response has one coordinator up to version 3, and a list from version 4.
         let (code, message, node) = match response.coordinators.first() {
-            Some(one) => (one.error_code, &one.error_message, one.node_id),
+            Some(coordinator) => (coordinator.error_code, &coordinator.error_message, coordinator.node_id),
             None => (response.error_code, &response.error_message, response.node_id),
         };
         if code.is_err() {
             let what = format!("looking for the coordinator of {}", self.subject());
             return Err(Error::refused(what, code, message.as_deref()));
         }
-        self.set(Some(node));
+        self.set_node(Some(node));
         Ok(node)
     }
 
@@ -116,7 +116,7 @@ impl Coordinator {
         };
         let response = sending.await;
         if response.as_ref().map_or(true, |response| has_moved(code(response))) {
-            self.set(None);
+            self.set_node(None);
         }
         response
     }
@@ -141,7 +141,7 @@ impl Coordinator {
         code: impl Fn(&R::Response) -> ErrorCode,
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
-        let mut busy = Backoff::new(BUSY_BACKOFF_MS);
+        let mut busy_backoff = Backoff::new(BUSY_BACKOFF_MS);
         let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let mut retry = self.cluster.retry();
         loop {
@@ -158,7 +158,7 @@ impl Coordinator {
             if !retry.has_time() {
                 return Err(error);
             }
-            if is_busy { busy.wait().await } else { retry.pause().await }
+            if is_busy { busy_backoff.wait().await } else { retry.pause().await }
         }
     }
 }

@@ -10,14 +10,14 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No address of the list answered. Is a broker running there?
-    #[error("no broker can be reached: {}", Tried(attempts, *waited_ms))]
+    #[error("no broker can be reached: {}", AttemptList(attempts, *waited_ms))]
     Unreachable {
         /// Each address that was tried, with its failure.
         attempts: Vec<Attempt>,
         /// How long all attempts took.
         waited_ms: u64,
     },
-    /// The connection ended under a call, whose outcome is unknown.
+    /// The connection ended during a call, whose outcome is unknown.
     #[error("the connection to {address} ended: {cause}")]
     Disconnected {
         /// The broker.
@@ -52,7 +52,7 @@ pub enum Error {
         what: &'static str,
     },
     /// The broker refused.
-    #[error("{what}: {}{}", code.name(), Said(message))]
+    #[error("{what}: {}{}", code.name(), MessageSuffix(message))]
     Refused {
         /// The operation and its subject.
         what: String,
@@ -140,7 +140,7 @@ pub enum Error {
     /// Other members of a group hold partitions, and do not read them.
     #[error(
         "group '{group}' has not read everything: {}; other members have these partitions, and have \
-         committed nothing for {:.0} s", Listed(partitions), *waited_ms as f64 / 1000.0
+         committed nothing for {:.0} s", UnreadList(partitions), *waited_ms as f64 / 1000.0
     )]
     Unread {
         /// The group.
@@ -174,13 +174,13 @@ pub struct Unread {
 /// How many partitions an error names.
 const LISTED_MAX: usize = 5;
 
-struct Listed<'a>(&'a [Unread]);
+struct UnreadList<'a>(&'a [Unread]);
 
-impl fmt::Display for Listed<'_> {
+impl fmt::Display for UnreadList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, one) in self.0.iter().take(LISTED_MAX).enumerate() {
+        for (index, unread) in self.0.iter().take(LISTED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { ", " };
-            let Unread { topic, partition, read, end } = one;
+            let Unread { topic, partition, read, end } = unread;
             write!(f, "{separator}{topic}-{partition} from offset {read} to {end}")?;
         }
         match self.0.len().saturating_sub(LISTED_MAX) {
@@ -201,9 +201,9 @@ pub struct Attempt {
     pub times: u32,
 }
 
-struct Tried<'a>(&'a [Attempt], u64);
+struct AttemptList<'a>(&'a [Attempt], u64);
 
-impl fmt::Display for Tried<'_> {
+impl fmt::Display for AttemptList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, attempt) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "; " };
@@ -218,9 +218,9 @@ impl fmt::Display for Tried<'_> {
     }
 }
 
-struct Said<'a>(&'a Option<String>);
+struct MessageSuffix<'a>(&'a Option<String>);
 
-impl fmt::Display for Said<'_> {
+impl fmt::Display for MessageSuffix<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(message) if !message.is_empty() => write!(f, ": {message}"),

@@ -51,7 +51,7 @@ pub struct Fetch {
     pub wait: Duration,
 }
 
-fn tagged(content: Vec<u8>) -> TaggedFields {
+fn receipt_tag(content: Vec<u8>) -> TaggedFields {
     let mut tags = TaggedFields::default();
     tags.push(RECEIPT_TAG, content.into());
     tags
@@ -71,7 +71,7 @@ impl Source {
             member_id: Str::from(member),
             member_epoch: i32::from(!joins),
             subscribed_topic_names: Some(vec![Str::from(&*self.topic)]),
-            unknown_tagged_fields: tagged(Vec::new()),
+            unknown_tagged_fields: receipt_tag(Vec::new()),
             ..Default::default()
         };
         let response = coordinator
@@ -102,7 +102,7 @@ impl Source {
             max_records: fetch.records_max.try_into().unwrap_or(i32::MAX),
             share_acquire_mode: 1,
             topics: vec![ShareFetchTopic { topic_id, partitions, ..Default::default() }],
-            unknown_tagged_fields: tagged(fetch.mode.encode()),
+            unknown_tagged_fields: receipt_tag(fetch.mode.encode()),
             ..Default::default()
         };
         let response = leader.call(&request).await?;
@@ -120,7 +120,7 @@ impl Source {
             first_offset: ack.first,
             last_offset: ack.last,
             acknowledge_types: vec![ack.verb as i8],
-            unknown_tagged_fields: tagged(ack.holder.encode()),
+            unknown_tagged_fields: receipt_tag(ack.holder.encode()),
         };
         let row = |(index, acks): (&i32, &Vec<Ack>)| ShareAcknowledgePartition {
             partition_index: PartitionIndex(*index),
@@ -134,7 +134,7 @@ impl Source {
             member_id: Some(Str::from(MEMBER)),
             share_session_epoch: SESSION_EPOCH,
             topics: vec![ShareAcknowledgeTopic { topic_id, partitions, ..Default::default() }],
-            unknown_tagged_fields: tagged(Vec::new()),
+            unknown_tagged_fields: receipt_tag(Vec::new()),
             ..Default::default()
         };
         let response = leader.call(&request).await?;

@@ -1,6 +1,7 @@
 //! Builds the requests that several callers send, and reads error codes. Each caller chooses its
 //! broker and retries.
 
+use crate::admin::TopicPartition;
 use super::Error;
 use bytes::Bytes;
 use purlin_admin_api::lag::Detail;
@@ -44,9 +45,9 @@ pub fn list_offsets(partitions: &[Led<'_>], timestamp: i64, timeout_ms: i32) -> 
         timestamp,
         ..Default::default()
     };
-    let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|same| ListOffsetsTopic {
-        name: Str::from(same[0].0),
-        partitions: same.iter().map(row).collect(),
+    let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| ListOffsetsTopic {
+        name: Str::from(of_topic[0].0),
+        partitions: of_topic.iter().map(row).collect(),
         ..Default::default()
     });
     let topics = topics.collect();
@@ -72,20 +73,20 @@ pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
 }
 
 /// A topic and partition, a group's committed offset there, and what its coordinator adds.
-pub type CommittedPosition = ((String, i32), Offset, Option<Detail>);
+pub type CommittedPosition = (TopicPartition, Offset, Option<Detail>);
 
 /// Reads one group of the response to [`positions`]. Partitions without a commit are left out.
 pub fn committed_positions(group: &OffsetFetchGroupResult) -> Vec<CommittedPosition> {
-    let mut found = Vec::new();
+    let mut committed = Vec::new();
     for topic in &group.topics {
         for row in topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO) {
             let topic_partition = (topic.name.to_string(), row.partition_index.0);
             let detail =
                 row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json));
-            found.push((topic_partition, row.committed_offset, detail));
+            committed.push((topic_partition, row.committed_offset, detail));
         }
     }
-    found
+    committed
 }
 
 /// The `keys` of each resource, or all of them.

@@ -2,8 +2,8 @@
 //!
 //! Memberships travel in tagged fields of the SCRAM credential APIs.
 
-use super::controller::{self, moved};
-use super::errors::{check, left_out};
+use super::controller::{self, is_not_controller};
+use super::errors::{check, omitted_error};
 use crate::error::is_missing;
 use crate::{Cluster, Error};
 use bytes::Bytes;
@@ -34,7 +34,7 @@ use purlin_security::access::{
 use std::sync::Arc;
 
 /// Items per request: few enough for one quick Raft entry.
-const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
+const ITEMS_PER_REQUEST: usize = CHANGES_PER_REQUEST_MAX / 5;
 
 /// One mechanism of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,13 +49,13 @@ pub struct UserCredential {
 /// Quotas to set for one entity, or to remove where the value is `None`.
 pub type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
 
-fn unreadable(what: &str) -> impl Fn(String) -> Error {
+fn unreadable_error(what: &str) -> impl Fn(String) -> Error {
     move |why| Error::refused(what, ErrorCode::UnknownServerError, Some(&why))
 }
 
 /// Fails unless there is a row for each of `count` items.
 fn check_len(what: &str, rows: usize, count: usize) -> Result<(), Error> {
-    if rows == count { Ok(()) } else { Err(left_out(what.to_owned())) }
+    if rows == count { Ok(()) } else { Err(omitted_error(what.to_owned())) }
 }
 
 fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
@@ -110,7 +110,7 @@ impl<'a> Acls<'a> {
             let pattern = (resource.resource_type, resource.pattern_type, &*resource.resource_name);
             for row in &resource.acls {
                 let entry = (&*row.principal, &*row.host, row.operation, row.permission_type);
-                acls.push(Acl::from_wire(pattern, entry).map_err(unreadable(WHAT))?);
+                acls.push(Acl::from_wire(pattern, entry).map_err(unreadable_error(WHAT))?);
             }
         }
         acls.sort_dyn();
@@ -128,11 +128,11 @@ impl<'a> Acls<'a> {
             permission_type: acl.permission as i8,
             ..Default::default()
         };
-        for acls in acls.chunks(BATCH) {
+        for acls in acls.chunks(ITEMS_PER_REQUEST) {
             let creations = acls.iter().map(creation).collect();
             let request = CreateAclsRequest { creations, ..Default::default() };
             let retry = |response: &CreateAclsResponse| {
-                response.results.iter().any(|row| moved(row.error_code))
+                response.results.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.results;
             check_len("adding ACLs", rows.len(), acls.len())?;
@@ -145,11 +145,11 @@ impl<'a> Acls<'a> {
 
     /// Removes exactly these ACLs. One that does not exist is no error.
     pub async fn delete(self, acls: &[Acl]) -> Result<(), Error> {
-        for acls in acls.chunks(BATCH) {
+        for acls in acls.chunks(ITEMS_PER_REQUEST) {
             let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
             let request = DeleteAclsRequest { filters, ..Default::default() };
             let retry = |response: &DeleteAclsResponse| {
-                response.filter_results.iter().any(|row| moved(row.error_code))
+                response.filter_results.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.filter_results;
             check_len("removing ACLs", rows.len(), acls.len())?;
@@ -247,7 +247,7 @@ impl<'a> Users<'a> {
             item.unknown_tagged_fields.push(CREDENTIAL_TAG, stored.export().into());
             item
         };
-        for credentials in credentials.chunks(BATCH) {
+        for credentials in credentials.chunks(ITEMS_PER_REQUEST) {
             self.alter_users(credentials.iter().map(upsertion).collect(), Vec::new()).await?;
         }
         Ok(())
@@ -263,7 +263,7 @@ impl<'a> Users<'a> {
     }
 
     /// Changes all mechanisms at once where it can. Kafka with KRaft refuses a request that names a
-    /// user twice, so it gets one for each mechanism.
+    /// user twice, so it gets a separate request for each mechanism.
     async fn alter_users(
         self,
         upsertions: Vec<ScramCredentialUpsertion>,
@@ -290,11 +290,11 @@ impl<'a> Users<'a> {
         let request =
             AlterUserScramCredentialsRequest { deletions, upsertions, ..Default::default() };
         let retry = |response: &AlterUserScramCredentialsResponse| {
-            response.results.iter().any(|row| moved(row.error_code))
+            response.results.iter().any(|row| is_not_controller(row.error_code))
         };
         let rows = controller::call(self.cluster, &request, retry).await?.results;
         if rows.is_empty() {
-            return Err(left_out("changing users".to_owned()));
+            return Err(omitted_error("changing users".to_owned()));
         }
         rows.iter().try_for_each(|row| {
             check(format!("user '{}'", row.user), row.error_code, row.error_message.as_deref())
@@ -331,7 +331,7 @@ impl<'a> Users<'a> {
             unknown_tagged_fields: membership_tag(&membership.group),
             ..Default::default()
         };
-        for batch in memberships.chunks(BATCH) {
+        for batch in memberships.chunks(ITEMS_PER_REQUEST) {
             self.alter_credentials(batch.iter().map(item).collect(), Vec::new()).await?;
         }
         Ok(())
@@ -344,7 +344,7 @@ impl<'a> Users<'a> {
             unknown_tagged_fields: membership_tag(&membership.group),
             ..Default::default()
         };
-        for batch in memberships.chunks(BATCH) {
+        for batch in memberships.chunks(ITEMS_PER_REQUEST) {
             self.alter_credentials(Vec::new(), batch.iter().map(item).collect()).await?;
         }
         Ok(())
@@ -375,10 +375,10 @@ impl<'a> Quotas<'a> {
                 .entity
                 .iter()
                 .map(|entity| (&*entity.entity_type, entity.entity_name.as_deref()));
-            let entity = Entity::from_parts(parts).map_err(unreadable(WHAT))?;
+            let entity = Entity::from_parts(parts).map_err(unreadable_error(WHAT))?;
             for value in &entry.values {
-                let kind = QuotaKind::from_key(&value.key).map_err(unreadable(WHAT))?;
-                let rate = kind.rate(value.value).map_err(unreadable(WHAT))?;
+                let kind = QuotaKind::from_key(&value.key).map_err(unreadable_error(WHAT))?;
+                let rate = kind.rate(value.value).map_err(unreadable_error(WHAT))?;
                 quotas.push(Quota { entity: entity.clone(), kind, rate });
             }
         }
@@ -399,7 +399,7 @@ impl<'a> Quotas<'a> {
             remove: value.is_none(),
             ..Default::default()
         };
-        for changes in changes.chunks(BATCH) {
+        for changes in changes.chunks(ITEMS_PER_REQUEST) {
             let entries = changes.iter().map(|(entity, values)| EntryData {
                 entity: entity.parts().map(part).collect(),
                 ops: values.iter().map(op).collect(),
@@ -408,7 +408,7 @@ impl<'a> Quotas<'a> {
             let request =
                 AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() };
             let retry = |response: &AlterClientQuotasResponse| {
-                response.entries.iter().any(|row| moved(row.error_code))
+                response.entries.iter().any(|row| is_not_controller(row.error_code))
             };
             let rows = controller::call(self.cluster, &request, retry).await?.entries;
             check_len("changing quotas", rows.len(), changes.len())?;

@@ -30,8 +30,8 @@ const COPY_DISABLE_CONFIG: &str = "remote.log.copy.disable";
 const SNAPSHOT_CONFIG: &str = "purlin.remote.snapshot.enable";
 
 /// How long the records of all topics may take to count. After that their number is unknown.
-const COUNTING_MAX: Duration = Duration::from_secs(5);
-const TOPICS_AT_ONCE: usize = 8;
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENT_TOPICS: usize = 8;
 
 /// What to tell the user before a change.
 #[derive(Debug, Default, Serialize)]
@@ -66,7 +66,7 @@ pub struct Assessor<'a> {
 
 /// Where deleted records stay, as far as the user may know.
 #[derive(Default)]
-struct Bucket {
+struct BucketSettings {
     url: Option<String>,
     grace_ms: Option<i64>,
 }
@@ -81,12 +81,12 @@ impl<'a> Assessor<'a> {
     /// damaged cluster.
     pub fn topic_deletion(self, topic: &'a str) -> BoxFuture<'a, Assessment> {
         Box::pin(async move {
-            let records = match self.held(topic).await {
-                Some(held) => self.count(topic, held).await,
+            let records = match self.offset_ranges(topic).await {
+                Some(ranges) => self.count(topic, ranges).await,
                 None => Count::Unknown,
             };
-            let its = if matches!(records, Count::Exact(_)) { "its " } else { "" };
-            self.deletion(risks::DELETE_TOPIC, topic, &format!("{its}{records}")).await
+            let possessive = if matches!(records, Count::Exact(_)) { "its " } else { "" };
+            self.deletion(risks::DELETE_TOPIC, topic, &format!("{possessive}{records}")).await
         })
     }
 
@@ -119,7 +119,7 @@ impl<'a> Assessor<'a> {
     async fn deletion(self, risk: Risk, topic: &str, records: &str) -> Assessment {
         let configs = self.configs(&[topic]).await.unwrap_or_default();
         Assessment {
-            effects: vec![risk.of(records, &named(&[topic]))],
+            effects: vec![risk.of(records, &topic_phrase(&[topic]))],
             undo: Some(self.undo(&configs).await),
             refusal: refusal(&configs),
         }
@@ -133,24 +133,24 @@ impl<'a> Assessor<'a> {
     ) -> BoxFuture<'a, Result<Assessment, Error>> {
         Box::pin(async move {
             let mut by_loss = BTreeMap::<Loss, Vec<String>>::new();
-            let mut harmed = Vec::new();
-            for topic in self.configs_under(resource, changes).await? {
+            let mut losing_records = Vec::new();
+            for topic in self.affected_configs(resource, changes).await? {
                 let losses = topic.losses(resource, changes);
                 for loss in &losses {
                     by_loss.entry(*loss).or_default().push(topic.name.clone());
                 }
-                harmed.extend(losses.into_iter().any(Loss::destroys_records).then_some(topic));
+                losing_records.extend(losses.into_iter().any(Loss::destroys_records).then_some(topic));
             }
-            let mut assessment = Assessment { refusal: refusal(&harmed), ..Assessment::default() };
-            let deadline = Instant::now() + COUNTING_MAX;
+            let mut assessment = Assessment { refusal: refusal(&losing_records), ..Assessment::default() };
+            let deadline = Instant::now() + COUNT_TIMEOUT;
             for (loss, topics) in by_loss {
-                let counts = stream::iter(0..topics.len()).map(|at| self.lost(&topics[at], loss));
-                let counts = counts.buffer_unordered(TOPICS_AT_ONCE).collect::<Vec<_>>();
+                let counts = stream::iter(0..topics.len()).map(|index| self.count_lost(&topics[index], loss));
+                let counts = counts.buffer_unordered(CONCURRENT_TOPICS).collect::<Vec<_>>();
                 let records = timeout_at(deadline, counts).await.map_or(Count::Unknown, Count::sum);
-                assessment.effects.push(loss.risk().of(&records.to_string(), &named(&topics)));
+                assessment.effects.push(loss.risk().of(&records.to_string(), &topic_phrase(&topics)));
             }
-            if !harmed.is_empty() {
-                assessment.undo = Some(self.undo(&harmed).await);
+            if !losing_records.is_empty() {
+                assessment.undo = Some(self.undo(&losing_records).await);
             }
             if self.shortens_grace(changes).await {
                 assessment.effects.push(risks::SHORTEN_GRACE.text.to_owned());
@@ -168,8 +168,8 @@ impl<'a> Assessor<'a> {
             _ => None,
         });
         let Some(wanted) = wanted else { return false };
-        let Bucket { url, grace_ms } = self.bucket().await.unwrap_or_default();
-        url.is_some() && grace_ms.is_some_and(|present| wanted < present)
+        let BucketSettings { url, grace_ms } = self.bucket().await.unwrap_or_default();
+        url.is_some() && grace_ms.is_some_and(|current| wanted < current)
     }
 
     async fn undo(self, topics: &[TopicConfigs]) -> Undo {
@@ -181,7 +181,7 @@ impl<'a> Assessor<'a> {
         let is_saved = |topic: &&TopicConfigs| topic.is_on(TIERING) || topic.is_on(SNAPSHOT_CONFIG);
         let saved = Vec::from_iter(topics.iter().filter(is_saved));
         let bucket = if saved.is_empty() { None } else { self.bucket().await };
-        let Bucket { url, grace_ms } = bucket.unwrap_or_default();
+        let BucketSettings { url, grace_ms } = bucket.unwrap_or_default();
         if saved.is_empty() || grace_ms == Some(0) {
             return without_command(
                 "This cannot be undone: without a backup, the records cannot be restored.",
@@ -194,7 +194,7 @@ impl<'a> Assessor<'a> {
         }
         if saved.len() < topics.len() {
             let names = Vec::from_iter(saved.iter().map(|topic| &topic.name));
-            text += &format!("The bucket has only the records of {}. ", named(&names));
+            text += &format!("The bucket has only the records of {}. ", topic_phrase(&names));
         }
         let within = grace_ms.map_or_else(|| "the grace period".to_owned(), span::rounded);
         text += &format!("To undo this within {within}, restore from the bucket:");
@@ -212,7 +212,7 @@ impl<'a> Assessor<'a> {
         Undo { text, command: Some(command), is_partial }
     }
 
-    async fn bucket(self) -> Option<Bucket> {
+    async fn bucket(self) -> Option<BucketSettings> {
         self.may_describe_cluster.then_some(())?;
         let brokers = self.admin.describe_cluster().await.ok()?.brokers;
         let live = Vec::from_iter(brokers.into_iter().filter(|broker| !broker.fenced));
@@ -223,7 +223,7 @@ impl<'a> Assessor<'a> {
         // A bucket can hold several clusters.
         let prefix = report.and_then(|report| report.bucket_prefix).unwrap_or_default();
         let url = value(URL_CONFIG).map(|url| format!("{}/{prefix}", url.trim_end_matches('/')));
-        Some(Bucket { url, grace_ms: value(GRACE_CONFIG).and_then(|ms| ms.parse().ok()) })
+        Some(BucketSettings { url, grace_ms: value(GRACE_CONFIG).and_then(|ms| ms.parse().ok()) })
     }
 }
 
@@ -242,7 +242,7 @@ fn refusal(topics: &[TopicConfigs]) -> Option<String> {
     Some(protection_refusal(&protected.name))
 }
 
-fn named(topics: &[impl AsRef<str>]) -> String {
+fn topic_phrase(topics: &[impl AsRef<str>]) -> String {
     let names = Vec::from_iter(topics.iter().map(|name| name.as_ref().to_owned()));
     match &names[..] {
         [only] => format!("topic '{only}'"),

@@ -18,13 +18,13 @@ pub(super) fn timeout_ms(cluster: &Cluster) -> i32 {
 pub(super) async fn call<R: Request>(
     cluster: &Arc<Cluster>,
     request: &R,
-    moved: impl Fn(&R::Response) -> bool,
+    should_retry: impl Fn(&R::Response) -> bool,
 ) -> Result<R::Response, Error> {
     let mut backoff = cluster.backoff();
     loop {
         let connection = connect(cluster).await?;
         let response = cluster.unless_gone(&connection, Vec::new, connection.call(request)).await?;
-        if !moved(&response) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
+        if !should_retry(&response) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
             return Ok(response);
         }
         backoff.wait().await;
@@ -41,6 +41,6 @@ async fn connect(cluster: &Arc<Cluster>) -> Result<Connection, Error> {
 }
 
 /// Whether the code says that another node is the controller now.
-pub(super) fn moved(code: ErrorCode) -> bool {
+pub(super) fn is_not_controller(code: ErrorCode) -> bool {
     code == ErrorCode::NotController
 }

@@ -1,7 +1,7 @@
 //! Deletes topics and records, and reports which of those records the bucket lacks.
 
-use super::controller::{self, moved};
-use super::errors::{check, left_out};
+use super::controller::{self, is_not_controller};
+use super::errors::{check, omitted_error};
 use crate::{Cluster, Error, requests};
 use purlin_admin_api::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use purlin_base::ordered::CollectTree as _;
@@ -23,11 +23,11 @@ impl<'a> Deletions<'a> {
     }
 
     /// Deletes a topic, and also returns a description of the records that the bucket lacks. With
-    /// `keeps_unsaved`, the deletion is refused if there are any.
+    /// `refuse_if_unsaved`, the deletion is refused if there are any.
     pub async fn delete_saved_topic(
         self,
         name: &str,
-        keeps_unsaved: bool,
+        refuse_if_unsaved: bool,
     ) -> (Result<(), Error>, Option<String>) {
         let mut request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState {
@@ -38,11 +38,11 @@ impl<'a> Deletions<'a> {
             timeout_ms: controller::timeout_ms(self.cluster),
             ..DeleteTopicsRequest::default()
         };
-        if keeps_unsaved {
+        if refuse_if_unsaved {
             request.unknown_tagged_fields.push(UNSAVED_TAG, Default::default());
         }
         let call = controller::call(self.cluster, &request, |response| {
-            response.responses.iter().any(|topic| moved(topic.error_code))
+            response.responses.iter().any(|topic| is_not_controller(topic.error_code))
         });
         let what = format!("deleting topic '{name}'");
         match call.await.map(|response| response.responses.into_iter().next()) {
@@ -52,7 +52,7 @@ impl<'a> Deletions<'a> {
                     .get(UNSAVED_TAG)
                     .map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
             ),
-            Ok(None) => (Err(left_out(what)), None),
+            Ok(None) => (Err(omitted_error(what)), None),
             Err(error) => (Err(error), None),
         }
     }
@@ -68,12 +68,12 @@ impl<'a> Deletions<'a> {
     }
 
     /// Like `delete_records`, but also returns a description of the records that the bucket lacks.
-    /// With `keeps_unsaved`, a leader that has such records refuses the deletion.
+    /// With `refuse_if_unsaved`, a leader that has such records refuses the deletion.
     pub async fn delete_saved_records(
         self,
         topic: &str,
         before: &BTreeMap<i32, Offset>,
-        keeps_unsaved: bool,
+        refuse_if_unsaved: bool,
     ) -> (BTreeMap<i32, Result<Offset, Error>>, Option<String>) {
         let mut retry = self.cluster.retry();
         let mut outcomes = BTreeMap::new();
@@ -88,7 +88,7 @@ impl<'a> Deletions<'a> {
                     }
                     None => {
                         let error = Error::refused(
-                            deleting(topic, partition),
+                            describe_deletion(topic, partition),
                             ErrorCode::LeaderNotAvailable,
                             None,
                         );
@@ -98,10 +98,10 @@ impl<'a> Deletions<'a> {
             }
             let calls = by_leader
                 .iter()
-                .map(|(leader, wanted)| self.delete_on(*leader, topic, wanted, keeps_unsaved));
-            for (rows, lacking) in futures::future::join_all(calls).await {
+                .map(|(leader, offsets)| self.delete_on_leader(*leader, topic, offsets, refuse_if_unsaved));
+            for (rows, unsaved_here) in futures::future::join_all(calls).await {
                 outcomes.extend(rows);
-                unsaved = unsaved.or(lacking);
+                unsaved = unsaved.or(unsaved_here);
             }
             pending.retain(|partition, _| {
                 matches!(outcomes.get(partition), Some(Err(error)) if error.is_retriable())
@@ -114,16 +114,16 @@ impl<'a> Deletions<'a> {
         }
     }
 
-    async fn delete_on(
+    async fn delete_on_leader(
         self,
         leader: NodeId,
         topic: &str,
-        wanted: &[(i32, Offset)],
-        keeps_unsaved: bool,
+        offsets: &[(i32, Offset)],
+        refuse_if_unsaved: bool,
     ) -> (Vec<(i32, Result<Offset, Error>)>, Option<String>) {
         let mut request =
-            requests::delete_records(topic, wanted, controller::timeout_ms(self.cluster));
-        if keeps_unsaved {
+            requests::delete_records(topic, offsets, controller::timeout_ms(self.cluster));
+        if refuse_if_unsaved {
             request.unknown_tagged_fields.push(UNSAVED_TAG, Default::default());
         }
         let call = async { self.cluster.broker(leader).await?.call(&request).await };
@@ -135,18 +135,18 @@ impl<'a> Deletions<'a> {
             Some(String::from_utf8_lossy(row.unknown_tagged_fields.get(UNSAVED_TAG)?).into_owned())
         });
         let outcome = |partition: i32| {
-            let what = deleting(topic, partition);
+            let what = describe_deletion(topic, partition);
             let Some(row) = rows.as_ref().map_err(Clone::clone)?.get(&partition) else {
-                return Err(left_out(what));
+                return Err(omitted_error(what));
             };
             let why = row.unknown_tagged_fields.get(REFUSAL_TAG);
             check(what, row.error_code, why.and_then(|text| str::from_utf8(text).ok()))
                 .map(|()| row.low_watermark)
         };
-        (wanted.iter().map(|&(partition, _)| (partition, outcome(partition))).collect(), unsaved)
+        (offsets.iter().map(|&(partition, _)| (partition, outcome(partition))).collect(), unsaved)
     }
 }
 
-fn deleting(topic: &str, partition: i32) -> String {
+fn describe_deletion(topic: &str, partition: i32) -> String {
     format!("deleting records of {topic}-{partition}")
 }

@@ -8,7 +8,7 @@ pub(super) fn check(what: String, code: ErrorCode, message: Option<&str>) -> Res
 }
 
 /// The error for a response that lacks the requested item.
-pub(super) fn left_out(what: String) -> Error {
+pub(super) fn omitted_error(what: String) -> Error {
     let message = Some("the broker's response omits it");
     Error::refused(what, ErrorCode::UnknownServerError, message)
 }

@@ -1,6 +1,6 @@
 //! The cluster's metadata version, which is a feature in the sense of KIP-584.
 
-use super::controller::{self, moved};
+use super::controller::{self, is_not_controller};
 use super::errors::check;
 use crate::{Cluster, Error, requests};
 use purlin_base::protocol::Str;
@@ -30,11 +30,11 @@ impl<'a> Features<'a> {
     pub async fn metadata_version(self) -> Result<MetadataVersion, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         check("the cluster's features".to_owned(), response.error_code, None)?;
-        let found = response
+        let finalized = response
             .finalized_features
             .iter()
             .find(|feature| feature.name.as_str() == FEATURE_NAME);
-        Ok(found
+        Ok(finalized
             .map_or(MetadataVersion::INITIAL, |feature| MetadataVersion(feature.max_version_level)))
     }
 
@@ -51,7 +51,7 @@ impl<'a> Features<'a> {
             ..Default::default()
         };
         let response =
-            controller::call(self.cluster, &request, |response| moved(response.error_code)).await?;
+            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
         let what = || format!("finalising metadata version {version}");
         check(what(), response.error_code, response.error_message.as_deref())?;
         let mut results = response.results.iter();

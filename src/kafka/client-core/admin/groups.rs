@@ -1,7 +1,7 @@
 //! Lists, describes and deletes groups, and reads and changes their committed offsets.
 
 use super::Admin;
-use super::errors::{check, left_out};
+use super::errors::{check, omitted_error};
 use crate::Error;
 use crate::cluster::Purpose;
 use crate::coordinator::Coordinator;
@@ -92,7 +92,7 @@ impl Admin {
                     let listed = lists.into_iter().flatten();
                     // A group that moves during the listing may be reported by two brokers.
                     let by_name: BTreeMap<String, GroupListing> =
-                        listed.map(|one| (one.group.clone(), one)).collect_tree();
+                        listed.map(|listing| (listing.group.clone(), listing)).collect_tree();
                     return Ok(by_name.into_values().collect());
                 }
                 // A coordinator may be loading, or a broker gone, which fresh metadata will show.
@@ -158,8 +158,8 @@ impl Admin {
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
-        let found = offsets::fetch(&coordinator, None, None).await?;
-        let known = found.into_iter().filter_map(|(topic_partition, committed)| {
+        let fetched = offsets::fetch(&coordinator, None, None).await?;
+        let known = fetched.into_iter().filter_map(|(topic_partition, committed)| {
             Some(((topic_partition.topic.to_string(), topic_partition.partition), committed.ok()??))
         });
         Ok(known.collect_tree())
@@ -182,10 +182,10 @@ impl Admin {
                 TopicIdPartition { topic, topic_id: TopicId::ZERO, partition: *partition };
             (topic_partition, *offset, LeaderEpoch::NONE)
         };
-        let wanted: Vec<_> = offsets.iter().map(topic_partition).collect();
+        let commits: Vec<_> = offsets.iter().map(topic_partition).collect();
         let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let attempt = || async {
-            let responses = offsets::commit(&coordinator, None, &wanted, timeout).await?;
+            let responses = offsets::commit(&coordinator, None, &commits, timeout).await?;
             responses.iter().try_for_each(|(TopicIdPartition { topic, partition, .. }, code)| {
                 check(format!("committing {topic}-{partition} for group '{group}'"), *code, None)
             })
@@ -209,7 +209,7 @@ impl Admin {
             })
             .await?;
         let what = format!("deleting group '{group}'");
-        let Some(result) = response.results.first() else { return Err(left_out(what)) };
+        let Some(result) = response.results.first() else { return Err(omitted_error(what)) };
         check(what, result.error_code, None)
     }
 
@@ -245,11 +245,11 @@ impl Admin {
             .await?;
         check(format!("deleting offsets of group '{group}'"), response.error_code, None)?;
         for topic in &response.topics {
-            for one in &topic.partitions {
-                let partition = one.partition_index;
+            for row in &topic.partitions {
+                let partition = row.partition_index;
                 let what =
                     format!("deleting the offset of {}-{partition} of group '{group}'", topic.name);
-                check(what, one.error_code, None)?;
+                check(what, row.error_code, None)?;
             }
         }
         Ok(())
@@ -267,7 +267,7 @@ async fn describe_classic_group(coordinator: &Coordinator) -> Result<GroupInfo, 
         })
         .await?;
     let what = format!("group '{}'", coordinator.group);
-    let Some(group) = response.groups.first() else { return Err(left_out(what)) };
+    let Some(group) = response.groups.first() else { return Err(omitted_error(what)) };
     check(what.clone(), group.error_code, group.error_message.as_deref())?;
     if *group.group_state == *"Dead" {
         // Up to version 5, a group that does not exist is reported as `Dead`.
@@ -287,7 +287,7 @@ async fn describe_consumer_group(coordinator: &Coordinator) -> Result<GroupInfo,
         })
         .await?;
     let what = format!("group '{}'", coordinator.group);
-    let Some(group) = response.groups.first() else { return Err(left_out(what)) };
+    let Some(group) = response.groups.first() else { return Err(omitted_error(what)) };
     check(what, group.error_code, group.error_message.as_deref())?;
     Ok(consumer_group(group, coordinator.node().await?))
 }
@@ -304,15 +304,15 @@ fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupI
         all
     };
     let members = group.members.iter().map(|member| {
-        let has = partitions(&member.assignment);
+        let current = partitions(&member.assignment);
         let target = partitions(&member.target_assignment);
         GroupMember {
             id: member.member_id.to_string(),
             instance_id: member.instance_id.as_ref().map(ToString::to_string),
             client_id: member.client_id.to_string(),
             host: host(&member.client_host),
-            target: (has != target).then_some(target),
-            partitions: has,
+            target: (current != target).then_some(target),
+            partitions: current,
         }
     });
     GroupInfo {
@@ -333,7 +333,7 @@ fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
         host: host(&member.client_host),
         // Other protocol types have assignment formats of their own.
         partitions: match &*group.protocol_type {
-            "consumer" => assigned(member.member_assignment.clone()).unwrap_or_default(),
+            "consumer" => parse_classic_assignment(member.member_assignment.clone()).unwrap_or_default(),
             _ => Vec::new(),
         },
         target: None,
@@ -355,7 +355,7 @@ pub(super) fn host(text: &str) -> String {
 
 /// The partitions in an assignment of the classic consumer protocol: version, topics with partitions,
 /// user data.
-fn assigned(bytes: Bytes) -> Option<Vec<TopicPartition>> {
+fn parse_classic_assignment(bytes: Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
@@ -382,12 +382,12 @@ mod tests {
     #[test]
     fn a_classic_assignment_is_read_and_garbage_is_none() {
         let bytes = b"\0\x01\0\0\0\x01\0\x02ab\0\0\0\x02\0\0\0\x05\0\0\0\x03\xff\xff\xff\xff";
-        let read = assigned(Bytes::from_static(bytes)).expect("valid");
+        let read = parse_classic_assignment(Bytes::from_static(bytes)).expect("valid");
         assert_eq!(read, [("ab".to_owned(), 3), ("ab".to_owned(), 5)]);
-        assert_eq!(assigned(Bytes::new()), Some(vec![]));
+        assert_eq!(parse_classic_assignment(Bytes::new()), Some(vec![]));
         for length in 1..bytes.len() - 4 {
-            assert_eq!(assigned(Bytes::copy_from_slice(&bytes[..length])), None, "{length}");
+            assert_eq!(parse_classic_assignment(Bytes::copy_from_slice(&bytes[..length])), None, "{length}");
         }
-        assert_eq!(assigned(Bytes::from_static(b"\0\0\x7f\xff\xff\xff")), None);
+        assert_eq!(parse_classic_assignment(Bytes::from_static(b"\0\0\x7f\xff\xff\xff")), None);
     }
 }

@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 5;
 /// The replication factor that a warning suggests, given enough nodes.
 const REPLICAS_ADVISED: usize = 3;
 
-/// How long one node, or the controller, may take over its response.
+/// How long one node, or the controller, may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The overall result.
@@ -194,12 +194,12 @@ impl<'a> HealthCheck<'a> {
         // This comes first, because it moves the client from a read-only node to the majority.
         let (topics, moves) = self.admin.replicas().topics_and_moves().await?;
         let cluster = self.admin.describe_cluster().await?;
-        let requested = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
+        let requested = cluster.brokers.iter().filter(|broker| !is_superseded(broker, &cluster.brokers));
         let reports = self.admin.nodes().reports(&requested.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
         let unreachable: BTreeSet<NodeId> =
             ids.filter(|id| !reports.contains_key(id)).collect_tree();
-        let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect_tree();
+        let reports = reports.into_iter().filter_map(|(id, report)| Some((id, report?))).collect_tree();
         let min_isr = self.min_isr(&topics, &unreachable).await;
         let quorum = tokio::time::timeout(RESPONSE_TIMEOUT, self.admin.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
@@ -219,21 +219,21 @@ impl<'a> HealthCheck<'a> {
         topics: &Snapshot,
         unreachable: &BTreeSet<NodeId>,
     ) -> BTreeMap<String, usize> {
-        let lacking = |one: &PartitionInfo| {
-            one.isr.len() < one.replicas.len() || one.isr.iter().any(|id| unreachable.contains(id))
+        let lacks_replicas = |partition: &PartitionInfo| {
+            partition.isr.len() < partition.replicas.len() || partition.isr.iter().any(|id| unreachable.contains(id))
         };
-        let affected = topics.topics.values().filter(|topic| topic.partitions.iter().any(lacking));
+        let affected = topics.topics.values().filter(|topic| topic.partitions.iter().any(lacks_replicas));
         let names: Vec<&str> = affected.map(|topic| topic.name.as_str()).collect();
-        let mut found = BTreeMap::new();
+        let mut minimums = BTreeMap::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
             let Ok(response) = self.admin.cluster.call_any(&request).await else { break };
-            found.extend(response.results.iter().filter_map(|result| {
+            minimums.extend(response.results.iter().filter_map(|result| {
                 let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;
                 Some((result.resource_name.to_string(), minimum))
             }));
         }
-        found
+        minimums
     }
 }
 
@@ -258,27 +258,27 @@ enum Access {
     Offline,
 }
 
-/// `gone` are the nodes that are fenced or do not answer; `elects` is whether the metadata can
+/// `down_nodes` are the nodes that are fenced or do not answer; `can_elect` is whether the metadata can
 /// change, so that the ISR can shrink.
 fn access(
-    one: &PartitionInfo,
+    partition: &PartitionInfo,
     insync_needed: usize,
     unreachable: &BTreeSet<NodeId>,
-    gone: &BTreeSet<NodeId>,
-    elects: bool,
+    down_nodes: &BTreeSet<NodeId>,
+    can_elect: bool,
 ) -> Access {
-    let Some(leader) = one.leader else { return Access::Offline };
+    let Some(leader) = partition.leader else { return Access::Offline };
     if unreachable.contains(&leader) {
         return Access::LeaderUnreachable;
     }
-    if one.is_read_only() {
+    if partition.is_read_only() {
         return Access::ReadOnly;
     }
-    let alive = one.isr.iter().filter(|id| !gone.contains(id)).count();
+    let alive = partition.isr.iter().filter(|id| !down_nodes.contains(id)).count();
     if alive < insync_needed {
         return Access::BelowMinIsr;
     }
-    if alive < one.isr.len() && !elects {
+    if alive < partition.isr.len() && !can_elect {
         return Access::Stalled;
     }
     Access::All
@@ -288,24 +288,24 @@ pub fn evaluate(facts: &Facts) -> Health {
     let Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
     for (&node, report) in reports {
-        let found = report.findings.iter().cloned();
-        findings.extend(found.map(|finding| NodeFinding { node, finding }));
+        let node_findings = report.findings.iter().cloned();
+        findings.extend(node_findings.map(|finding| NodeFinding { node, finding }));
     }
     let with_impact = |impact: Impact| -> BTreeSet<NodeId> {
         findings
             .iter()
-            .filter(|one| one.finding.impact == impact)
-            .map(|one| one.node)
+            .filter(|reported| reported.finding.impact == impact)
+            .map(|reported| reported.node)
             .collect_tree()
     };
     let unwritable = with_impact(Impact::Unwritable);
-    let lossy = with_impact(Impact::Impaired);
+    let impaired_nodes = with_impact(Impact::Impaired);
     let fenced: Vec<NodeId> =
         cluster.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
-    let gone: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect_tree();
-    // Brokers go on naming who was the controller last when nobody is it any more.
+    let down_nodes: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect_tree();
+    // Brokers keep naming the last controller when there is none, so the quorum is asked.
     let controller = quorum.as_ref().and_then(|quorum| quorum.leader);
-    let quorum = quorum.as_ref().map(|quorum| count_votes(quorum, &gone));
+    let quorum = quorum.as_ref().map(|quorum| summarize_quorum(quorum, &down_nodes));
     let mut health = Health {
         cluster: cluster.id.clone(),
         controller: controller.map(|node| node.0),
@@ -318,13 +318,13 @@ pub fn evaluate(facts: &Facts) -> Health {
         findings,
         ..Health::default()
     };
-    let elects = metadata_works(&health);
-    let unreadable = by_reporter(reports, |report| &report.unreadable);
-    let waiting = by_reporter(reports, |report| &report.stalled);
+    let can_elect = can_change_metadata(&health);
+    let unreadable = partitions_with_reporter(reports, |report| &report.unreadable);
+    let stalled_writes = partitions_with_reporter(reports, |report| &report.stalled);
     for topic in topics.topics.values() {
         let minimum = min_isr.get(&topic.name).copied().unwrap_or(1);
         let partitions = topic.partitions.iter().zip(moves.replication(topic));
-        for (number, (one, replication)) in partitions.enumerate() {
+        for (number, (partition, replication)) in partitions.enumerate() {
             let name = || format!("{}-{number}", topic.name);
             health.partitions += 1;
             if replication.is_under_replicated {
@@ -333,18 +333,18 @@ pub fn evaluate(facts: &Facts) -> Health {
             if replication.replicas == 1 && health.brokers > 1 {
                 health.single_replica.push(name());
             }
-            // A partition with fewer replicas than the minimum needs all it has.
+            // A partition with fewer replicas than the minimum needs all its replicas in sync.
             let needed = minimum.min(replication.insync_needed_max);
-            let access = access(one, needed, unreachable, &gone, elects);
-            let is_led = !matches!(access, Access::Offline | Access::LeaderUnreachable);
-            if is_led && !unreadable.is_empty() && unreadable.contains(&(one.leader, &name())) {
+            let access = access(partition, needed, unreachable, &down_nodes, can_elect);
+            let has_leader = !matches!(access, Access::Offline | Access::LeaderUnreachable);
+            if has_leader && !unreadable.is_empty() && unreadable.contains(&(partition.leader, &name())) {
                 health.unreadable.push(name());
             }
             match access {
-                Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
+                Access::All if partition.isr.iter().any(|id| unwritable.contains(id)) => {
                     health.disk_blocked.push(name());
                 }
-                Access::All if waiting.is_empty() || !waiting.contains(&(one.leader, &name())) => {}
+                Access::All if stalled_writes.is_empty() || !stalled_writes.contains(&(partition.leader, &name())) => {}
                 Access::All | Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
                 Access::LeaderUnreachable => health.leader_unreachable.push(name()),
@@ -358,12 +358,12 @@ pub fn evaluate(facts: &Facts) -> Health {
     let diverged =
         reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
     health.reasons = reasons(&health, facts, &diverged);
-    health.warnings.extend(single_replicas(&health));
-    health.warnings.extend(absences(&health, &diverged));
+    health.warnings.extend(single_replica_warning(&health));
+    health.warnings.extend(absence_warnings(&health, &diverged));
     health.cures = cures::of(&health);
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
-    let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
+    let impaired = !can_elect || !impaired_nodes.is_empty() || written(&health) < health.partitions;
     health.status = match (health.healthy, impaired) {
         (true, _) => "healthy",
         (false, false) => "degraded",
@@ -374,7 +374,7 @@ pub fn evaluate(facts: &Facts) -> Health {
 
 /// The listed partitions, each with its reporter. Only the current leader counts: a former one
 /// with stale metadata keeps reporting.
-fn by_reporter(
+fn partitions_with_reporter(
     reports: &BTreeMap<NodeId, Report>,
     list: fn(&Report) -> &[String],
 ) -> BTreeSet<(Option<NodeId>, &String)> {
@@ -384,12 +384,12 @@ fn by_reporter(
         .collect_tree()
 }
 
-fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
+fn summarize_quorum(quorum: &QuorumInfo, down_nodes: &BTreeSet<NodeId>) -> Quorum {
     let voters: Vec<i32> = quorum.voters.iter().map(|member| member.id.0).collect();
     let alive: Vec<i32> = quorum
         .voters
         .iter()
-        .filter(|member| !gone.contains(&member.id))
+        .filter(|member| !down_nodes.contains(&member.id))
         .map(|member| member.id.0)
         .collect();
     let majority = voters.len() / 2 + 1;
@@ -399,14 +399,14 @@ fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
 
 /// Whether the metadata can change. Only the controller can describe the quorum, so no response
 /// means that there is no controller.
-pub fn metadata_works(health: &Health) -> bool {
+pub fn can_change_metadata(health: &Health) -> bool {
     let majority = |quorum: &Quorum| quorum.alive.len() >= quorum.majority;
     health.controller.is_some() && health.quorum.as_ref().is_some_and(majority)
 }
 
 /// Why the metadata cannot change, if it cannot.
-fn no_controller(health: &Health) -> Option<String> {
-    if metadata_works(health) {
+fn no_controller_reason(health: &Health) -> Option<String> {
+    if can_change_metadata(health) {
         return None;
     }
     let responding = health.brokers.saturating_sub(health.unreachable.len());
@@ -438,13 +438,13 @@ fn no_controller(health: &Health) -> Option<String> {
 fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |cause: Cause, text: String| reasons.push(Reason { text, cause });
-    if let Some(text) = no_controller(health) {
+    if let Some(text) = no_controller_reason(health) {
         add(Cause::NoController, text);
     }
     for broker in &facts.cluster.brokers {
         let id = broker.id;
         let address = &broker.address;
-        let outlook = match down_state(health, id) {
+        let suffix = match down_state(health, id) {
             _ if diverged.contains(&id) => "; it holds another history, and cannot rejoin",
             Some(DownState::Replaced) if broker.fenced => continue,
             Some(DownState::Waiting) if is_replaceable(facts, id) => {
@@ -457,7 +457,7 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
         match (broker.fenced, health.unreachable.contains(&id.0)) {
             (true, true) => add(
                 if diverged.contains(&id) { Cause::NodeDiverged(id) } else { Cause::NodeDown(id) },
-                format!("node {id} is down: fenced, and no response at {address}{outlook}"),
+                format!("node {id} is down: fenced, and no response at {address}{suffix}"),
             ),
             (true, false) => add(
                 Cause::NodeFenced(id),
@@ -469,13 +469,13 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
             (false, false) => {}
         }
     }
-    let mut stated = BTreeSet::new();
+    let mut seen_texts = BTreeSet::new();
     for NodeFinding { node, finding } in &health.findings {
         let text = sentence(*node, finding);
         let fenced = finding.code == FENCED.name && health.fenced.contains(&node.0);
         let counted = Code::named(&finding.code).is_some_and(|code| code.is_counted)
             && !health.under_replicated.is_empty();
-        if !fenced && !counted && finding.impact != Impact::Notice && stated.insert(text.clone()) {
+        if !fenced && !counted && finding.impact != Impact::Notice && seen_texts.insert(text.clone()) {
             add(Cause::Finding(*node, finding.clone()), text);
         }
     }
@@ -503,7 +503,7 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
     count(
         Cause::Stalled,
         &health.stalled,
-        match metadata_works(health) {
+        match can_change_metadata(health) {
             true => "have writes that do not commit (reads work, acks=all waits)",
             false => {
                 "wait for a replica in sync that is down, and no controller takes it out of the ISR \
@@ -535,20 +535,20 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
 /// Whether each of a node's replicas has a leader to copy from, and a live node to copy to.
 fn is_replaceable(facts: &Facts, node: NodeId) -> bool {
     let partitions = facts.topics.topics.values().flat_map(|topic| &topic.partitions);
-    partitions.filter(|one| one.replicas.contains(&node)).all(|one| {
+    partitions.filter(|partition| partition.replicas.contains(&node)).all(|partition| {
         let is_spare =
-            |broker: &ClusterBroker| !broker.fenced && !one.replicas.contains(&broker.id);
-        one.leader.is_some_and(|leader| leader != node)
+            |broker: &ClusterBroker| !broker.fenced && !partition.replicas.contains(&broker.id);
+        partition.leader.is_some_and(|leader| leader != node)
             && facts.cluster.brokers.iter().any(is_spare)
     })
 }
 
 fn down_state(health: &Health, node: NodeId) -> Option<DownState> {
-    health.healing.down.iter().find(|one| one.node == node).map(|one| one.state)
+    health.healing.down.iter().find(|status| status.node == node).map(|status| status.state)
 }
 
 /// Warnings about nodes that were replaced or are in maintenance.
-fn absences(health: &Health, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
+fn absence_warnings(health: &Health, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     let fenced = health.fenced.iter().map(|id| NodeId(*id)).filter(|id| !diverged.contains(id));
     let replaced = fenced.filter(|id| down_state(health, *id) == Some(DownState::Replaced));
     let replaced = replaced.map(|id| Reason {
@@ -568,7 +568,7 @@ fn absences(health: &Health, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     replaced.chain(maintenance).collect()
 }
 
-fn single_replicas(health: &Health) -> Option<Reason> {
+fn single_replica_warning(health: &Health) -> Option<Reason> {
     if health.single_replica.is_empty() {
         return None;
     }
@@ -623,14 +623,14 @@ fn works(health: &Health) -> Vec<String> {
         let except = if is_fenced { ", except in the topics that a mirror has fenced" } else { "" };
         works.push(format!("writes with acks=all: {written} of {all} partitions{except}"));
     }
-    if metadata_works(health) {
+    if can_change_metadata(health) {
         let may_fail = health.quorum.as_ref().map_or(0, |quorum| quorum.may_fail);
-        let bears = match may_fail {
+        let tolerance = match may_fail {
             0 => "one more voter failure loses the quorum".to_owned(),
             1 => "the quorum survives 1 voter failure".to_owned(),
             n => format!("the quorum survives {n} voter failures"),
         };
-        works.push(format!("metadata changes and failover ({bears})"));
+        works.push(format!("metadata changes and failover ({tolerance})"));
     }
     works
 }

@@ -56,10 +56,10 @@ impl<'a> Nodes<'a> {
         let Some(json) = response.unknown_tagged_fields.get(REPORT_TAG) else {
             return Ok(None);
         };
-        let unreadable = |error: &serde_json::Error| {
+        let warn_unreadable = |error: &serde_json::Error| {
             purlin_base::warn!(node = %broker.id, %error, "cannot read a health report; upgrade this tool");
         };
-        Ok(serde_json::from_slice(json).inspect_err(unreadable).ok())
+        Ok(serde_json::from_slice(json).inspect_err(warn_unreadable).ok())
     }
 
     /// Sends a request as JSON, and returns the response. Kafka and older releases give none.
@@ -78,7 +78,7 @@ impl<'a> Nodes<'a> {
 
     /// The `min.insync.replicas` of those topics that have one, of their own or from the cluster.
     pub async fn configured_min_isr(self, topics: &[&str]) -> Result<BTreeMap<String, i32>, Error> {
-        let mut found = BTreeMap::new();
+        let mut minimums = BTreeMap::new();
         for names in topics.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
             let response = self.cluster.call_any(&request).await?;
@@ -95,10 +95,10 @@ impl<'a> Nodes<'a> {
                     })
                     .and_then(|config| config.value.as_ref()?.parse::<i32>().ok());
                 if let Some(minimum) = minimum {
-                    found.insert(name, minimum);
+                    minimums.insert(name, minimum);
                 }
             }
         }
-        Ok(found)
+        Ok(minimums)
     }
 }

@@ -26,19 +26,19 @@ impl<'a> Operations<'a> {
     /// Moves a vote to another node.
     pub async fn move_vote(
         self,
-        order: VoteMove,
+        command: VoteMove,
         validate_only: bool,
     ) -> Result<Option<MoveOutcome>, Error> {
-        self.send("moving a vote", VOTE_TAG, order, validate_only).await
+        self.send("moving a vote", VOTE_TAG, command, validate_only).await
     }
 
     /// Moves the controller's role.
     pub async fn move_controller(
         self,
-        order: ControllerMove,
+        command: ControllerMove,
         validate_only: bool,
     ) -> Result<Option<ControllerOutcome>, Error> {
-        self.send("moving the controller", CONTROLLER_TAG, order, validate_only).await
+        self.send("moving the controller", CONTROLLER_TAG, command, validate_only).await
     }
 
     /// Sends a request about join tokens or the built-in certificate authority.
@@ -59,11 +59,11 @@ impl<'a> Operations<'a> {
         self,
         what: &str,
         tag: u32,
-        order: impl Serialize,
+        command: impl Serialize,
         validate_only: bool,
     ) -> Result<Option<T>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only, ..Default::default() };
-        request.unknown_tagged_fields.push(tag, requests::json(&order));
+        request.unknown_tagged_fields.push(tag, requests::json(&command));
         let response = self.cluster.any_connection().await?.call(&request).await?;
         check(what.to_owned(), response.error_code, response.error_message.as_deref())?;
         let json = response.unknown_tagged_fields.get(tag);

@@ -12,8 +12,8 @@ use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long one topic's leaders may take to tell its offsets: a listing must not hang on a partition
-/// whose leader is away.
+/// How long one topic's leaders may take to report its offsets: a listing must not hang on a
+/// partition whose leader is down.
 const LEADERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The start and end of each partition of a topic.
@@ -57,13 +57,13 @@ impl<'a> PositionReader<'a> {
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, PartitionPosition>, Error> {
         let coordinator = Coordinator::new(self.admin.cluster.clone(), group);
-        let mut found = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for (topic_partition, committed, detail) in offsets::fetch_details(&coordinator).await? {
             let range = self.range(&topic_partition).await;
             let position = GroupPosition::new(committed, range, detail);
-            found.insert(topic_partition, PartitionPosition { committed, range, position });
+            positions.insert(topic_partition, PartitionPosition { committed, range, position });
         }
-        Ok(found)
+        Ok(positions)
     }
 }
 

@@ -6,8 +6,8 @@ mod rebalance;
 pub use moves::{Moves, Replication};
 pub use rebalance::Rebalancer;
 
-use super::controller::{self, moved};
-use super::errors::{check, left_out};
+use super::controller::{self, is_not_controller};
+use super::errors::{check, omitted_error};
 use super::{Admin, ClusterBroker, TopicPartition};
 use crate::Error;
 use crate::cluster::{Snapshot, TopicInfo};
@@ -82,7 +82,7 @@ pub struct ReplicaUsage {
     pub lag: i64,
 }
 
-/// A partition with all that its cluster knows of it.
+/// A partition's leader and replica sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionState {
     /// Its number.
@@ -93,7 +93,7 @@ pub struct PartitionState {
     pub leader_epoch: LeaderEpoch,
     /// All replicas.
     pub replicas: Vec<NodeId>,
-    /// The in-sync ones.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// The eligible leader replicas, which may lead although they are outside the ISR (KIP-966).
     pub elr: Vec<NodeId>,
@@ -139,15 +139,15 @@ impl Admin {
         let response = self.cluster.call_any(&request).await?;
         let what = || "the metadata quorum".to_owned();
         check(what(), response.error_code, response.error_message.as_deref())?;
-        let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let Some(found) = found else { return Err(left_out(what())) };
-        check(what(), found.error_code, found.error_message.as_deref())?;
+        let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
+        let Some(quorum) = quorum else { return Err(omitted_error(what())) };
+        check(what(), quorum.error_code, quorum.error_message.as_deref())?;
         Ok(QuorumInfo {
-            leader: (found.leader_id != NodeId::NONE).then_some(found.leader_id),
-            term: found.leader_epoch,
-            high_watermark: found.high_watermark.0,
-            voters: found.current_voters.iter().map(member).collect(),
-            learners: found.observers.iter().map(member).collect(),
+            leader: (quorum.leader_id != NodeId::NONE).then_some(quorum.leader_id),
+            term: quorum.leader_epoch,
+            high_watermark: quorum.high_watermark.0,
+            voters: quorum.current_voters.iter().map(member).collect(),
+            learners: quorum.observers.iter().map(member).collect(),
         })
     }
 
@@ -163,11 +163,11 @@ impl Admin {
     pub async fn usage(
         &self,
         node: NodeId,
-    ) -> Result<BTreeMap<(String, i32), ReplicaUsage>, Error> {
+    ) -> Result<BTreeMap<TopicPartition, ReplicaUsage>, Error> {
         let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
         let response = self.cluster.broker(node).await?.call(&request).await?;
         check(format!("the data directories of broker {node}"), response.error_code, None)?;
-        let mut usage: BTreeMap<(String, i32), ReplicaUsage> = BTreeMap::new();
+        let mut usage: BTreeMap<TopicPartition, ReplicaUsage> = BTreeMap::new();
         for topic in response.results.iter().flat_map(|directory| &directory.topics) {
             for partition in &topic.partitions {
                 let key = (topic.name.to_string(), partition.partition_index.0);
@@ -185,7 +185,7 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn partitions(&self, topic: &str) -> Result<Vec<PartitionState>, Error> {
         let mut cursor = None;
-        let mut found = Vec::new();
+        let mut states = Vec::new();
         for _ in 0..CLIENT_PAGES_MAX {
             let request = DescribeTopicPartitionsRequest {
                 topics: vec![TopicRequest { name: Str::from(topic), ..TopicRequest::default() }],
@@ -193,14 +193,14 @@ impl Admin {
                 ..DescribeTopicPartitionsRequest::default()
             };
             let response = self.cluster.call_any(&request).await?;
-            for one in &response.topics {
-                check(format!("topic '{topic}'"), one.error_code, None)?;
-                found.extend(one.partitions.iter().map(partition_state));
+            for row in &response.topics {
+                check(format!("topic '{topic}'"), row.error_code, None)?;
+                states.extend(row.partitions.iter().map(partition_state));
             }
-            let Some(next) = response.next_cursor else { return Ok(found) };
+            let Some(next) = response.next_cursor else { return Ok(states) };
             cursor = Some(next);
         }
-        Err(left_out(format!("the end of topic '{topic}'")))
+        Err(omitted_error(format!("the end of topic '{topic}'")))
     }
 
     /// Begins moves of partitions, or cancels them. The outcomes are in the order of `moves`. The
@@ -218,10 +218,10 @@ impl Admin {
         tag: Option<u32>,
     ) -> Result<Vec<Result<(), Error>>, Error> {
         let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
-        for one in moves {
-            topics.entry(&one.topic).or_default().push(ReassignablePartition {
-                partition_index: PartitionIndex(one.partition),
-                replicas: one.replicas.clone(),
+        for reassignment in moves {
+            topics.entry(&reassignment.topic).or_default().push(ReassignablePartition {
+                partition_index: PartitionIndex(reassignment.partition),
+                replicas: reassignment.replicas.clone(),
                 ..ReassignablePartition::default()
             });
         }
@@ -239,24 +239,24 @@ impl Admin {
             request.unknown_tagged_fields.push(tag, bytes::Bytes::new());
         }
         let response =
-            controller::call(&self.cluster, &request, |response| moved(response.error_code))
+            controller::call(&self.cluster, &request, |response| is_not_controller(response.error_code))
                 .await?;
         let what = "moving partitions".to_owned();
         check(what, response.error_code, response.error_message.as_deref())?;
-        let mut outcomes: BTreeMap<(String, i32), Result<(), Error>> = BTreeMap::new();
+        let mut outcomes: BTreeMap<TopicPartition, Result<(), Error>> = BTreeMap::new();
         for topic in &response.responses {
-            for one in &topic.partitions {
-                let what = format!("moving {}-{}", topic.name, one.partition_index);
-                let outcome = check(what, one.error_code, one.error_message.as_deref());
-                outcomes.insert((topic.name.to_string(), one.partition_index.0), outcome);
+            for row in &topic.partitions {
+                let what = format!("moving {}-{}", topic.name, row.partition_index);
+                let outcome = check(what, row.error_code, row.error_message.as_deref());
+                outcomes.insert((topic.name.to_string(), row.partition_index.0), outcome);
             }
         }
         Ok(moves
             .iter()
-            .map(|one| {
-                let outcome = outcomes.remove(&(one.topic.clone(), one.partition));
+            .map(|Move { topic, partition, .. }| {
+                let outcome = outcomes.remove(&(topic.clone(), *partition));
                 outcome.unwrap_or_else(|| {
-                    Err(left_out(format!("moving {}-{}", one.topic, one.partition)))
+                    Err(omitted_error(format!("moving {topic}-{partition}")))
                 })
             })
             .collect())
@@ -266,7 +266,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
-    pub async fn moving(&self) -> Result<BTreeMap<(String, i32), Moving>, Error> {
+    pub async fn moving(&self) -> Result<BTreeMap<TopicPartition, Moving>, Error> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: controller::timeout_ms(&self.cluster),
             topics: None,
@@ -275,30 +275,30 @@ impl Admin {
         let response = self.cluster.call_any(&request).await?;
         let what = "the reassignments in progress".to_owned();
         check(what, response.error_code, response.error_message.as_deref())?;
-        let mut found = BTreeMap::new();
+        let mut moves = BTreeMap::new();
         for topic in &response.topics {
-            for one in &topic.partitions {
+            for row in &topic.partitions {
                 let moving = Moving {
-                    adding: one.adding_replicas.clone(),
-                    removing: one.removing_replicas.clone(),
+                    adding: row.adding_replicas.clone(),
+                    removing: row.removing_replicas.clone(),
                 };
-                found.insert((topic.name.to_string(), one.partition_index.0), moving);
+                moves.insert((topic.name.to_string(), row.partition_index.0), moving);
             }
         }
-        Ok(found)
+        Ok(moves)
     }
 
     /// Lets the preferred replicas lead again: of these partitions, or of all.
     ///
     /// # Errors [`Error::Refused`] with the broker's reason, and those of reaching it. It is not an
     /// error if a partition needs no election, or cannot have one now.
-    pub async fn elect_preferred(&self, of: Option<&[(String, i32)]>) -> Result<(), Error> {
+    pub async fn elect_preferred(&self, selected: Option<&[TopicPartition]>) -> Result<(), Error> {
         let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in of.into_iter().flatten() {
+        for (topic, partition) in selected.into_iter().flatten() {
             topics.entry(topic.clone()).or_default().push(*partition);
         }
         self.replicas()
-            .elect_leaders(of.map(|_| &topics), false, "electing preferred leaders")
+            .elect_leaders(selected.map(|_| &topics), false, "electing preferred leaders")
             .await
             .map(drop)
     }
@@ -310,11 +310,11 @@ impl Admin {
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
         let response =
-            match controller::call(&self.cluster, &request, |response| moved(response.error_code))
+            match controller::call(&self.cluster, &request, |response| is_not_controller(response.error_code))
                 .await
             {
                 // A node that is asked to remove itself may stop before it responds.
-                Err(error) if error.is_outcome_unknown() && self.sees_removal(node).await => {
+                Err(error) if error.is_outcome_unknown() && self.wait_for_removal(node).await => {
                     return Ok(());
                 }
                 response => response?,
@@ -323,7 +323,7 @@ impl Admin {
         check(what, response.error_code, response.error_message.as_deref())
     }
 
-    async fn sees_removal(&self, node: NodeId) -> bool {
+    async fn wait_for_removal(&self, node: NodeId) -> bool {
         let removed = async {
             let mut backoff = self.cluster.backoff();
             while !self
@@ -355,12 +355,13 @@ impl<'a> Replicas<'a> {
         let mut topics = self.admin.all_topics().await?;
         let mut moves = Moves::default();
         if !topics.topics.values().all(|topic| is_in_sync(topic))
-            && let Some(earlier) = self.moving_in_time().await
+            && let Some(earlier) = self.moving_within_timeout().await
         {
-            // A move may end or begin around a listing of topics, so moves are read on both sides of one.
+            // A move may end or begin around a listing of topics, so moves are read before and
+            // after it.
             topics = self.admin.all_topics().await.unwrap_or(topics);
             moves.add(earlier);
-            moves.add(self.moving_in_time().await.unwrap_or_default());
+            moves.add(self.moving_within_timeout().await.unwrap_or_default());
         }
         Ok((topics, moves))
     }
@@ -369,12 +370,12 @@ impl<'a> Replicas<'a> {
     pub async fn moves_for(self, topic: &TopicInfo) -> Moves {
         let mut moves = Moves::default();
         if !is_in_sync(topic) {
-            moves.add(self.moving_in_time().await.unwrap_or_default());
+            moves.add(self.moving_within_timeout().await.unwrap_or_default());
         }
         moves
     }
 
-    async fn moving_in_time(self) -> Option<BTreeMap<(String, i32), Moving>> {
+    async fn moving_within_timeout(self) -> Option<BTreeMap<TopicPartition, Moving>> {
         tokio::time::timeout(LISTING_WAIT, Box::pin(self.admin.moving())).await.ok()?.ok()
     }
 
@@ -392,11 +393,11 @@ impl<'a> Replicas<'a> {
         let response = self.admin.cluster.broker(node).await?.call(&request).await?;
         check(format!("the data directories of broker {node}"), response.error_code, None)?;
         let topics = response.results.iter().flat_map(|directory| &directory.topics);
-        let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
-            let tiers = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
+        let usage = topics.flat_map(|topic| &topic.partitions).map(|row| {
+            let tiers = row.unknown_tagged_fields.get(TIER_USAGE_TAG);
             (
-                one.partition_index.0,
-                one.partition_size,
+                row.partition_index.0,
+                row.partition_size,
                 tiers.and_then(|bytes| TierUsage::decode(bytes)),
             )
         });
@@ -409,11 +410,11 @@ impl<'a> Replicas<'a> {
     }
 
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
-    /// Without `of` it covers all partitions, and omits those that needed no election. `what` names
+    /// Without `selected` it covers all partitions, and omits those that needed no election. `what` names
     /// the request in an error.
     pub async fn elect_leaders(
         self,
-        of: Option<&BTreeMap<String, Vec<i32>>>,
+        selected: Option<&BTreeMap<String, Vec<i32>>>,
         unclean: bool,
         what: &str,
     ) -> Result<BTreeMap<TopicPartition, Result<(), Error>>, Error> {
@@ -424,20 +425,20 @@ impl<'a> Replicas<'a> {
         };
         let request = ElectLeadersRequest {
             election_type: i8::from(unclean),
-            topic_partitions: of.map(|topics| topics.iter().map(topic).collect()),
+            topic_partitions: selected.map(|topics| topics.iter().map(topic).collect()),
             timeout_ms: controller::timeout_ms(&self.admin.cluster),
             ..ElectLeadersRequest::default()
         };
         let response =
-            controller::call(&self.admin.cluster, &request, |response| moved(response.error_code))
+            controller::call(&self.admin.cluster, &request, |response| is_not_controller(response.error_code))
                 .await?;
         check(what.to_owned(), response.error_code, None)?;
         let mut outcomes = BTreeMap::new();
         for topic in &response.replica_election_results {
-            for one in &topic.partition_result {
-                let what = format!("electing a leader of {}-{}", topic.topic, one.partition_id);
-                let outcome = check(what, one.error_code, one.error_message.as_deref());
-                outcomes.insert((topic.topic.to_string(), one.partition_id.0), outcome);
+            for row in &topic.partition_result {
+                let what = format!("electing a leader of {}-{}", topic.topic, row.partition_id);
+                let outcome = check(what, row.error_code, row.error_message.as_deref());
+                outcomes.insert((topic.topic.to_string(), row.partition_id.0), outcome);
             }
         }
         Ok(outcomes)
@@ -459,14 +460,14 @@ fn member(state: &ReplicaState) -> QuorumMember {
     }
 }
 
-fn partition_state(one: &DescribeTopicPartitionsResponsePartition) -> PartitionState {
+fn partition_state(row: &DescribeTopicPartitionsResponsePartition) -> PartitionState {
     PartitionState {
-        partition: one.partition_index.0,
-        leader: (one.leader_id != NodeId::NONE).then_some(one.leader_id),
-        leader_epoch: one.leader_epoch,
-        replicas: one.replica_nodes.clone(),
-        isr: one.isr_nodes.clone(),
-        elr: one.eligible_leader_replicas.clone().unwrap_or_default(),
-        offline: one.offline_replicas.clone(),
+        partition: row.partition_index.0,
+        leader: (row.leader_id != NodeId::NONE).then_some(row.leader_id),
+        leader_epoch: row.leader_epoch,
+        replicas: row.replica_nodes.clone(),
+        isr: row.isr_nodes.clone(),
+        elr: row.eligible_leader_replicas.clone().unwrap_or_default(),
+        offline: row.offline_replicas.clone(),
     }
 }

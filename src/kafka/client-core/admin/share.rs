@@ -1,6 +1,6 @@
 //! Administration of share groups (KIP-932): members, start offsets and lag.
 
-use super::errors::{check, left_out};
+use super::errors::{check, omitted_error};
 use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition};
 use crate::coordinator::Coordinator;
@@ -71,15 +71,15 @@ impl Admin {
             })
             .await?;
         let what = format!("share group '{group}'");
-        let Some(found) = response.groups.first() else { return Err(left_out(what)) };
-        check(what, found.error_code, found.error_message.as_deref())?;
+        let Some(described) = response.groups.first() else { return Err(omitted_error(what)) };
+        check(what, described.error_code, described.error_message.as_deref())?;
         Ok(GroupInfo {
             group: group.to_owned(),
             kind: SHARE,
-            state: found.group_state.to_string(),
-            assignor: found.assignor_name.to_string(),
+            state: described.group_state.to_string(),
+            assignor: described.assignor_name.to_string(),
             coordinator: coordinator.node().await?,
-            members: found.members.iter().map(member).collect(),
+            members: described.members.iter().map(member).collect(),
         })
     }
 
@@ -91,14 +91,14 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
-        let offset = |one: DescribedSharePartition| ShareOffset {
-            start: (one.start_offset.0 >= 0).then_some(one.start_offset),
-            lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
+        let offset = |row: DescribedSharePartition| ShareOffset {
+            start: (row.start_offset.0 >= 0).then_some(row.start_offset),
+            lag: (row.lag >= 0 && row.error_code.is_ok()).then_some(row.lag),
         };
         let rows = self.share_state().partitions(group, false).await?;
         Ok(rows
             .into_iter()
-            .map(|(topic_partition, one)| (topic_partition, offset(one)))
+            .map(|(topic_partition, row)| (topic_partition, offset(row)))
             .collect_tree())
     }
 
@@ -116,8 +116,8 @@ impl Admin {
         let mut topics: BTreeMap<&str, Vec<AlterSharePartition>> = BTreeMap::new();
         for ((topic, partition), &start_offset) in offsets {
             let partition_index = PartitionIndex(*partition);
-            let one = AlterSharePartition { partition_index, start_offset, ..Default::default() };
-            topics.entry(topic).or_default().push(one);
+            let row = AlterSharePartition { partition_index, start_offset, ..Default::default() };
+            topics.entry(topic).or_default().push(row);
         }
         self.share_state().alter_share_offsets(group, topics).await
     }
@@ -139,9 +139,9 @@ impl Admin {
             .await?;
         let what = format!("deleting offsets of share group '{group}'");
         check(what.clone(), response.error_code, response.error_message.as_deref())?;
-        response.responses.iter().try_for_each(|one| {
-            let what = format!("{what} in topic '{}'", one.topic_name);
-            check(what, one.error_code, one.error_message.as_deref())
+        response.responses.iter().try_for_each(|row| {
+            let what = format!("{what} in topic '{}'", row.topic_name);
+            check(what, row.error_code, row.error_message.as_deref())
         })
     }
 }
@@ -180,19 +180,19 @@ impl<'a> ShareState<'a> {
             })
             .await?;
         let what = format!("the start offsets of share group '{group}'");
-        let Some(found) = response.groups.into_iter().next() else { return Err(left_out(what)) };
-        check(what.clone(), found.error_code, found.error_message.as_deref())?;
+        let Some(described) = response.groups.into_iter().next() else { return Err(omitted_error(what)) };
+        check(what.clone(), described.error_code, described.error_message.as_deref())?;
         let mut offsets = BTreeMap::new();
-        for topic in found.topics {
-            for mut one in topic.partitions {
-                // A partition whose leader is away must not hide the others.
-                if include_finished || !one.error_code.is_retriable() {
-                    check(what.clone(), one.error_code, one.error_message.as_deref())?;
+        for topic in described.topics {
+            for mut row in topic.partitions {
+                // A partition whose leader is down must not hide the others.
+                if include_finished || !row.error_code.is_retriable() {
+                    check(what.clone(), row.error_code, row.error_message.as_deref())?;
                 }
                 // Further rows of a partition continue its ranges.
-                let topic_partition = (topic.topic_name.to_string(), one.partition_index.0);
-                let finished = std::mem::take(&mut one.finished);
-                offsets.entry(topic_partition).or_insert(one).finished.extend(finished);
+                let topic_partition = (topic.topic_name.to_string(), row.partition_index.0);
+                let finished = std::mem::take(&mut row.finished);
+                offsets.entry(topic_partition).or_insert(row).finished.extend(finished);
             }
         }
         Ok(offsets)
@@ -213,16 +213,16 @@ impl<'a> ShareState<'a> {
             ..Default::default()
         };
         for from in (0..finished.len().max(1)).step_by(RANGES_PER_REQUEST_MAX) {
-            let mut one = AlterSharePartition {
+            let mut row = AlterSharePartition {
                 partition_index: PartitionIndex(partition),
                 start_offset,
                 finished: finished[from..].iter().take(RANGES_PER_REQUEST_MAX).map(range).collect(),
                 ..Default::default()
             };
             if keeps_finished || from > 0 {
-                one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
+                row.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
             }
-            self.alter_share_offsets(group, BTreeMap::of([(topic, vec![one])])).await?;
+            self.alter_share_offsets(group, BTreeMap::of([(topic, vec![row])])).await?;
         }
         Ok(())
     }
@@ -243,15 +243,15 @@ impl<'a> ShareState<'a> {
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let response = coordinator.call("seeking", &request, 0..=i16::MAX, seek_code).await?;
+        let response = coordinator.call("seeking", &request, 0..=i16::MAX, seek_error_code).await?;
         let message = response.error_message.as_deref();
         check(format!("seeking share group '{group}'"), response.error_code, message)?;
         for topic in &response.responses {
-            for one in &topic.partitions {
+            for row in &topic.partitions {
                 let name = &topic.topic_name;
-                let index = one.partition_index;
+                let index = row.partition_index;
                 let what = format!("seeking share group '{group}' in {name}-{index}");
-                check(what, one.error_code, one.error_message.as_deref())?;
+                check(what, row.error_code, row.error_message.as_deref())?;
             }
         }
         Ok(())
@@ -259,13 +259,13 @@ impl<'a> ShareState<'a> {
 }
 
 /// The group's error, or else the error of a partition whose stored state is not available yet.
-fn seek_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
+fn seek_error_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    let passing = partitions.map(|one| one.error_code).find(|code| {
+    let transient = partitions.map(|row| row.error_code).find(|code| {
         matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
     });
-    passing.filter(|_| response.error_code.is_ok()).unwrap_or(response.error_code)
+    transient.filter(|_| response.error_code.is_ok()).unwrap_or(response.error_code)
 }
 
 fn member(member: &DescribedShareMember) -> GroupMember {

@@ -1,7 +1,7 @@
 //! Describes streams groups (KIP-1071).
 
 use super::Admin;
-use super::errors::{check, left_out};
+use super::errors::{check, omitted_error};
 use super::groups::{GroupInfo, GroupMember, host};
 use crate::Error;
 use crate::coordinator::Coordinator;
@@ -35,7 +35,7 @@ async fn describe(coordinator: &Coordinator) -> Result<DescribedStreamsGroup, Er
         })
         .await?;
     let what = format!("group '{}'", coordinator.group);
-    let Some(group) = response.groups.pop() else { return Err(left_out(what)) };
+    let Some(group) = response.groups.pop() else { return Err(omitted_error(what)) };
     check(what, group.error_code, group.error_message.as_deref())?;
     Ok(group)
 }
@@ -75,8 +75,8 @@ pub async fn tasks(
 pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
     let group = describe(coordinator).await?;
     let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for part in group.subtopologies() {
-        inputs.insert(&part.subtopology_id, part.inputs().map(|topic| topic.as_str()).collect());
+    for subtopology in group.subtopologies() {
+        inputs.insert(&subtopology.subtopology_id, subtopology.inputs().map(|topic| topic.as_str()).collect());
     }
     let topics: Vec<&str> = inputs.values().flatten().copied().collect();
     admin.cluster.refresh(Some(&topics)).await?;
@@ -104,15 +104,15 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
         .members
         .iter()
         .map(|member| {
-            let has = partitions(&member.assignment);
+            let current = partitions(&member.assignment);
             let target = partitions(&member.target_assignment);
             GroupMember {
                 id: member.member_id.to_string(),
                 instance_id: member.instance_id.as_ref().map(ToString::to_string),
                 client_id: member.client_id.to_string(),
                 host: host(&member.client_host),
-                target: (has != target).then_some(target),
-                partitions: has,
+                target: (current != target).then_some(target),
+                partitions: current,
             }
         })
         .collect();

@@ -1,7 +1,8 @@
 //! Lists, describes and aborts transactions (KIP-664).
 
+use crate::admin::TopicPartition;
 use super::Admin;
-use super::errors::{check, left_out};
+use super::errors::{check, omitted_error};
 use crate::Error;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};
@@ -67,7 +68,7 @@ pub struct TransactionInfo {
     /// When the latest transaction began.
     pub started: Option<TimestampMs>,
     /// The topics and partitions of the open transaction.
-    pub partitions: BTreeSet<(String, i32)>,
+    pub partitions: BTreeSet<TopicPartition>,
 }
 
 /// A transaction that is open in a partition. `read_committed` consumers stop at its first offset.
@@ -115,7 +116,7 @@ impl Admin {
         let by_id: BTreeMap<String, TransactionListing> = lists
             .into_iter()
             .flatten()
-            .map(|one| (one.transactional_id.clone(), one))
+            .map(|listing| (listing.transactional_id.clone(), listing))
             .collect_tree();
         Ok(by_id.into_values().collect())
     }
@@ -131,12 +132,12 @@ impl Admin {
             ..DescribeTransactionsRequest::default()
         };
         let code = |response: &DescribeTransactionsResponse| {
-            response.transaction_states.first().map_or(ErrorCode::None, |one| one.error_code)
+            response.transaction_states.first().map_or(ErrorCode::None, |row| row.error_code)
         };
         let what = "describing the transaction";
         let response = coordinator.call(what, &request, 0..=0, code).await?;
         coordinator.check(what, code(&response))?;
-        let state = response.transaction_states.first().ok_or_else(|| left_out(what.to_owned()))?;
+        let state = response.transaction_states.first().ok_or_else(|| omitted_error(what.to_owned()))?;
         let partitions = state.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| (topic.topic.to_string(), partition.0))
         });
@@ -164,7 +165,7 @@ impl Admin {
         };
         let coordinator = Coordinator::of_transaction(self.cluster.clone(), id);
         let what = "fencing the producer";
-        let response = coordinator.call(what, &request, 0..=5, |one| one.error_code).await?;
+        let response = coordinator.call(what, &request, 0..=5, |response| response.error_code).await?;
         coordinator.check(what, response.error_code)
     }
 
@@ -187,20 +188,20 @@ impl Admin {
             for topic in &topics {
                 for (number, partition) in (0..).zip(&topic.partitions) {
                     let Some(leader) = partition.leader else { continue };
-                    let led = by_leader.entry(leader).or_default();
-                    led.entry(&topic.name).or_default().push(PartitionIndex(number));
+                    let led_partitions = by_leader.entry(leader).or_default();
+                    led_partitions.entry(&topic.name).or_default().push(PartitionIndex(number));
                 }
             }
-            let lists = by_leader.into_iter().map(|(node, led)| self.open_on(node, led));
+            let lists = by_leader.into_iter().map(|(node, led_partitions)| self.open_transactions_on(node, led_partitions));
             futures::future::try_join_all(lists).await
         };
         let lists = self.cluster.retry().run(list).await?;
         let mut all: Vec<OpenTransaction> = lists.into_iter().flatten().collect();
-        all.sort_by_cached_key(|one| (one.topic.clone(), one.partition, one.start_offset));
+        all.sort_by_cached_key(|transaction| (transaction.topic.clone(), transaction.partition, transaction.start_offset));
         Ok(all)
     }
 
-    async fn open_on(
+    async fn open_transactions_on(
         &self,
         leader: NodeId,
         partitions: BTreeMap<&str, Vec<PartitionIndex>>,
@@ -214,12 +215,12 @@ impl Admin {
         let response = self.cluster.broker(leader).await?.call(&request).await?;
         let mut open = Vec::new();
         for topic in &response.topics {
-            for one in &topic.partitions {
-                let partition = one.partition_index.0;
+            for row in &topic.partitions {
+                let partition = row.partition_index.0;
                 let what = format!("describing the producers of {}-{partition}", topic.name);
-                check(what, one.error_code, one.error_message.as_deref())?;
-                let producers = one.active_producers.iter();
-                let producers = producers.filter(|p| p.current_txn_start_offset >= Offset::ZERO);
+                check(what, row.error_code, row.error_message.as_deref())?;
+                let producers = row.active_producers.iter();
+                let producers = producers.filter(|producer| producer.current_txn_start_offset >= Offset::ZERO);
                 open.extend(producers.map(|producer| OpenTransaction {
                     topic: topic.name.to_string(),
                     partition,
@@ -242,28 +243,28 @@ impl Admin {
         &self,
         topic: Option<&str>,
     ) -> Result<Vec<OpenTransaction>, Error> {
-        let mut suspects = self.open_transactions(topic).await?;
-        if suspects.is_empty() {
-            return Ok(suspects);
+        let mut candidates = self.open_transactions(topic).await?;
+        if candidates.is_empty() {
+            return Ok(candidates);
         }
-        let producer_ids = suspects.iter().map(|one| one.producer_id).collect();
+        let producer_ids = candidates.iter().map(|transaction| transaction.producer_id).collect();
         let filter = TransactionFilter { producer_ids, ..TransactionFilter::default() };
         for listing in self.list_transactions(&filter).await? {
             let tracked = match self.describe_transaction(&listing.transactional_id).await {
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => continue,
                 described => described?.partitions,
             };
-            suspects.retain(|one| {
-                one.producer_id != listing.producer_id
-                    || !tracked.contains(&(one.topic.clone(), one.partition))
+            candidates.retain(|transaction| {
+                transaction.producer_id != listing.producer_id
+                    || !tracked.contains(&(transaction.topic.clone(), transaction.partition))
             });
         }
         // A transaction that completed meanwhile only looks untracked, so the list is read again.
         let txn_start =
-            |one: &OpenTransaction| (one.topic.clone(), one.partition, one.start_offset);
-        let suspects: BTreeSet<_> = suspects.iter().map(txn_start).collect_tree();
+            |transaction: &OpenTransaction| (transaction.topic.clone(), transaction.partition, transaction.start_offset);
+        let candidates: BTreeSet<_> = candidates.iter().map(txn_start).collect_tree();
         let mut still_open = self.open_transactions(topic).await?;
-        still_open.retain(|one| suspects.contains(&txn_start(one)));
+        still_open.retain(|transaction| candidates.contains(&txn_start(transaction)));
         Ok(still_open)
     }
 
@@ -297,7 +298,7 @@ impl Admin {
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         match topics.flat_map(|topic| &topic.partitions).next() {
             Some(result) => check(what, result.error_code, None),
-            None => Err(left_out(what)),
+            None => Err(omitted_error(what)),
         }
     }
 }
@@ -322,10 +323,10 @@ impl Admin {
         if let Some(state) = response.unknown_state_filters.first() {
             return Err(Error::Settings(format!("there is no transaction state {:?}", &**state)));
         }
-        let listings = response.transaction_states.iter().map(|one| TransactionListing {
-            transactional_id: one.transactional_id.to_string(),
-            producer_id: one.producer_id,
-            state: one.transaction_state.to_string(),
+        let listings = response.transaction_states.iter().map(|row| TransactionListing {
+            transactional_id: row.transactional_id.to_string(),
+            producer_id: row.producer_id,
+            state: row.transaction_state.to_string(),
             coordinator: node,
         });
         Ok(listings.collect())
@@ -343,9 +344,9 @@ impl Admin {
             [TopicIdPartition { topic: Arc::from(topic), topic_id: TopicId::ZERO, partition }];
         let what = || format!("reading the offset of {topic}-{partition}");
         match offsets::fetch_as(&coordinator, None, Some(&topic_partitions), stable).await?.pop() {
-            Some((_, Ok(committed))) => Ok(committed.map(|one| one.offset)),
+            Some((_, Ok(committed))) => Ok(committed.map(|commit| commit.offset)),
             Some((_, Err(code))) => Err(Error::refused(what(), code, None)),
-            None => Err(left_out(what())),
+            None => Err(omitted_error(what())),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
 
+use crate::admin::TopicPartition;
 use super::errors::check;
 use crate::{Cluster, Error, requests};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
@@ -73,7 +74,7 @@ impl<'a> Audits<'a> {
             }
             backoff.wait().await;
             let current = self.targets(Some(&target.topic)).await?;
-            let Some(current) = current.iter().find(|one| one.partition == partition) else {
+            let Some(current) = current.iter().find(|listed| listed.partition == partition) else {
                 return incomplete("the topic was deleted".to_owned());
             };
             leader = current.leader.or(leader);
@@ -87,7 +88,7 @@ impl<'a> Audits<'a> {
         self,
         node: NodeId,
         partitions: Option<BTreeMap<String, Vec<i32>>>,
-    ) -> Result<Vec<(String, i32)>, Error> {
+    ) -> Result<Vec<TopicPartition>, Error> {
         const SUBJECT: &str = "acknowledging a loss";
         let request = request_for(&Request::AcknowledgeLoss { partitions });
         match self.query_node(SUBJECT, node, &request).await? {

@@ -61,7 +61,7 @@ pub struct Change {
 
 impl Resource {
     /// Kafka's resource type, and the config source of a value that is set on the resource.
-    fn on_wire(self) -> (i8, i8) {
+    fn to_wire(self) -> (i8, i8) {
         match self {
             Self::Topic => (2, 1),
             Self::Cluster => (4, 3),
@@ -72,7 +72,7 @@ impl Resource {
 
     /// The request for the `keys` of these resources, or for all of them.
     pub fn request(self, names: &[&str], keys: Option<&[&'static str]>) -> DescribeConfigsRequest {
-        requests::describe_configs(self.on_wire().0, names, keys)
+        requests::describe_configs(self.to_wire().0, names, keys)
     }
 
     pub fn label(self, name: &str) -> String {
@@ -101,7 +101,7 @@ pub fn described(
         for config in &result.configs {
             let Some(value) = &config.value else { continue };
             let entry = (config.name.to_string(), value.to_string());
-            if config.config_source == resource.on_wire().1 {
+            if config.config_source == resource.to_wire().1 {
                 configs.own.extend([entry.clone()]);
             } else if BROKER_SOURCES.contains(&config.config_source) {
                 configs.of_broker.extend([entry.clone()]);
@@ -126,8 +126,8 @@ impl Bulk {
         for names in names.chunks(RESOURCES_PER_REQUEST) {
             let request = resource.request(names, keys);
             let query = async || described(resource, self.cluster.call_any(&request).await?);
-            let found = self.retrying(Some(&[]), query).await?;
-            all.extend(found.into_iter().map(|(name, configs)| (name, reduce(configs))));
+            let by_name = self.retrying(Some(&[]), query).await?;
+            all.extend(by_name.into_iter().map(|(name, configs)| (name, reduce(configs))));
         }
         Ok(all)
     }
@@ -141,16 +141,16 @@ impl Bulk {
                 _ => self.retrying(Some(&[]), async || self.resource_names(resource).await).await?,
             };
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let found = self.describe(resource, &names, None, |configs| configs.own).await?;
-            let set = found.into_iter().filter(|(_, values)| !values.is_empty());
-            all.extend(set.map(|(name, values)| ResourceConfigs { resource, name, values }));
+            let by_name = self.describe(resource, &names, None, |configs| configs.own).await?;
+            let non_empty = by_name.into_iter().filter(|(_, values)| !values.is_empty());
+            all.extend(non_empty.map(|(name, values)| ResourceConfigs { resource, name, values }));
         }
         Ok(all)
     }
 
     /// The resources of this type that have configs.
     pub async fn resource_names(&self, resource: Resource) -> Result<Vec<String>, Error> {
-        let resource_types = vec![resource.on_wire().0];
+        let resource_types = vec![resource.to_wire().0];
         let request = ListConfigResourcesRequest { resource_types, ..Default::default() };
         let connection = self.cluster.any_connection().await?;
         // Before Kafka 4.1, config resources cannot be listed by type.
@@ -165,7 +165,7 @@ impl Bulk {
     /// Applies the changes, or only validates them.
     pub async fn alter(&self, changes: &[Change], validate_only: bool) -> Result<(), Error> {
         for changes in changes.chunks(RESOURCES_PER_REQUEST) {
-            let resources = changes.iter().map(Change::on_wire).collect();
+            let resources = changes.iter().map(Change::to_wire).collect();
             let request =
                 IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() };
             let query = async || {
@@ -187,7 +187,7 @@ impl Bulk {
 }
 
 impl Change {
-    fn on_wire(&self) -> AlterConfigsResource {
+    fn to_wire(&self) -> AlterConfigsResource {
         let configs = self.values.iter().map(|(key, value)| AlterableConfig {
             name: Str::from(key),
             // 0 sets, 1 deletes.
@@ -196,7 +196,7 @@ impl Change {
             ..Default::default()
         });
         AlterConfigsResource {
-            resource_type: self.resource.on_wire().0,
+            resource_type: self.resource.to_wire().0,
             resource_name: Str::from(&self.name),
             configs: configs.collect(),
             ..Default::default()

@@ -46,7 +46,7 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
-fn reading(name: &str) -> String {
+fn describe_read(name: &str) -> String {
     format!("reading the offsets of group '{name}'")
 }
 
@@ -69,12 +69,12 @@ fn parse_group<'a>(
     topics: impl Iterator<Item = (&'a Str, &'a Vec<OffsetFetchPartitionResult>)>,
 ) -> Result<Group, Error> {
     if code != ErrorCode::GroupIdNotFound {
-        check(code, None, || reading(name))?;
+        check(code, None, || describe_read(name))?;
     }
     let mut offsets = Vec::new();
     for (topic, rows) in topics {
         for row in rows {
-            check(row.error_code, None, || reading(name))?;
+            check(row.error_code, None, || describe_read(name))?;
             if row.committed_offset >= Offset::ZERO {
                 offsets.push(GroupOffset {
                     topic: topic.to_string(),
@@ -114,14 +114,15 @@ impl Bulk {
         self.read_each(listed, batches, batch, async |name| self.read_group(name).await).await
     }
 
-    /// Asks the brokers that listed the groups, without waiting between requests. A group that has moved
-    /// since, or did not fit a response, is then read `alone`. Fails if a coordinator stays unavailable.
+    /// Asks the brokers that listed the groups, without waiting between requests. A group that has
+    /// moved since, or did not fit a response, is then read with `read_single`. Fails if a
+    /// coordinator stays unavailable.
     pub(super) async fn read_each<T>(
         &self,
         listed: impl Iterator<Item = &GroupListing>,
         batches: bool,
         batch: impl AsyncFn(NodeId, &[&str]) -> Option<Outcomes<T>>,
-        alone: impl AsyncFn(&str) -> Result<T, Error>,
+        read_single: impl AsyncFn(&str) -> Result<T, Error>,
     ) -> Result<Outcomes<T>, Error> {
         let mut by_node = BTreeMap::<_, Vec<&str>>::new();
         listed.for_each(|group| by_node.entry(group.coordinator).or_default().push(&group.group));
@@ -138,13 +139,13 @@ impl Bulk {
         let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
         all.retain(|_, outcome| outcome.as_ref().err().is_none_or(is_final));
 
-        let again =
-            async |name: &&str| match self.retrying(Some(&[]), async || alone(name).await).await {
+        let read_again =
+            async |name: &&str| match self.retrying(Some(&[]), async || read_single(name).await).await {
                 Err(error) if error.is_retriable() => Err(error),
                 outcome => Ok((name.to_string(), outcome)),
             };
         let missing = by_node.values().flatten().filter(|name| !all.contains_key(**name));
-        let rest = concurrently(missing.map(again)).await?;
+        let rest = concurrently(missing.map(read_again)).await?;
         all.extend(rest);
         Ok(all)
     }
@@ -169,7 +170,7 @@ impl Bulk {
             response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
         let response = coordinator.call("reading the offsets", &request, 2..=9, code).await?;
-        parse(name, &response).remove(name).unwrap_or_else(|| Err(omitted(reading(name))))
+        parse(name, &response).remove(name).unwrap_or_else(|| Err(omitted(describe_read(name))))
     }
 
     /// Commits offsets without leader epochs: those of the source mean nothing here, and would

@@ -10,6 +10,7 @@ pub use configs::{Change, Configs, Described, Resource, ResourceConfigs, describ
 pub use groups::{Group, GroupOffset};
 pub use shares::{ShareGroup, SharePartition, is_share_group};
 
+use crate::admin::TopicPartition;
 use super::cluster::{Purpose, Retry, Snapshot};
 use super::requests::{self, Led};
 use super::{Admin, Cluster, Error, admin};
@@ -48,16 +49,16 @@ pub enum Bound {
 }
 
 /// Offsets by topic name and partition.
-pub type Offsets = BTreeMap<(String, i32), Offset>;
+pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
-type OffsetRows = BTreeMap<(String, i32), ListOffsetsPartitionResponse>;
+type OffsetRows = BTreeMap<TopicPartition, ListOffsetsPartitionResponse>;
 
 /// One task's requests to a cluster.
 pub struct Bulk {
     pub cluster: Arc<Cluster>,
     pub admin: Admin,
     retry_timeout: Duration,
-    has_waited: Cell<bool>,
+    has_warned: Cell<bool>,
 }
 
 /// The error for a response that lacks what was asked for.
@@ -85,7 +86,7 @@ impl Bulk {
     /// Creates a session that retries a failing request for `retry_timeout`.
     pub fn new(cluster: Arc<Cluster>, retry_timeout: Duration) -> Self {
         let admin = Admin::new(Arc::clone(&cluster));
-        Self { cluster, admin, retry_timeout, has_waited: false.into() }
+        Self { cluster, admin, retry_timeout, has_warned: false.into() }
     }
 
     /// Repeats an idempotent step after transient errors, with fresh metadata of `topics`. `None`
@@ -101,7 +102,7 @@ impl Bulk {
                 Err(error) if error.is_retriable() && retry.has_time() => error,
                 result => return result,
             };
-            if error.code() == Some(ErrorCode::KafkaStorageError) && !self.has_waited.replace(true)
+            if error.code() == Some(ErrorCode::KafkaStorageError) && !self.has_warned.replace(true)
             {
                 tracing::warn!(target: LOG_TARGET, "waiting for the bucket, or for a broker's disk: {error}");
             }

@@ -61,9 +61,9 @@ fn assemble(
         let partition = row.partition_index.0;
         let start = row.start_offset;
         let entry = all.entry((topic.clone(), partition));
-        let known =
+        let progress =
             entry.or_insert(SharePartition { topic, partition, start, finished: Vec::new() });
-        known
+        progress
             .finished
             .extend(row.finished.iter().map(|range| [range.first_offset, range.last_offset]));
     }
@@ -116,8 +116,8 @@ impl Bulk {
                     .collect_tree(),
             )
         };
-        let shared = listed.iter().filter(|listing| is_share_group(listing));
-        self.read_each(shared, true, batch, async |name| self.try_read_share_group(name).await)
+        let share_groups = listed.iter().filter(|listing| is_share_group(listing));
+        self.read_each(share_groups, true, batch, async |name| self.try_read_share_group(name).await)
             .await
     }
 

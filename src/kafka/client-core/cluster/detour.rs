@@ -36,19 +36,19 @@ impl State {
         let other = self
             .any
             .as_ref()
-            .filter(|connection| connection.address() != address && can_prove(connection))?;
-        let proof = ApiVersionsRequest {
+            .filter(|connection| connection.address() != address && can_verify_identity(connection))?;
+        let identity_check = ApiVersionsRequest {
             client_software_name: "purlin".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             cluster_id: Some(self.snapshot.cluster_id.as_deref()?.into()),
             node_id,
             ..Default::default()
         };
-        Some((other.address().clone(), proof))
+        Some((other.address().clone(), identity_check))
     }
 }
 
-fn can_prove(connection: &Connection) -> bool {
+fn can_verify_identity(connection: &Connection) -> bool {
     connection.version_of::<ApiVersionsRequest>(i16::MAX) >= Some(IDENTITY_SINCE)
 }
 
@@ -56,17 +56,17 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
     let address = cluster.lock().route(address);
     let options = cluster.connection_options();
     let alternative = cluster.lock().alternative(&address);
-    let Some((other, proof)) = alternative else {
+    let Some((other, identity_check)) = alternative else {
         return Connection::open(&address, &options, &cluster.security).await;
     };
     let options = &options;
-    let proof = &proof;
+    let identity_check = &identity_check;
     let verified = |address: Address| async move {
         let connection = Connection::open(&address, options, &cluster.security).await?;
-        if can_prove(&connection) && connection.call(proof).await?.error_code == ErrorCode::None {
+        if can_verify_identity(&connection) && connection.call(identity_check).await?.error_code == ErrorCode::None {
             return Ok(connection);
         }
-        Err(foreign(address))
+        Err(wrong_broker_error(address))
     };
     let mut direct = Box::pin(verified(address.clone()));
     let failure = match tokio::time::timeout(HEAD_START, &mut direct).await {
@@ -84,12 +84,13 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
     }
 }
 
-fn foreign(address: Address) -> Error {
+fn wrong_broker_error(address: Address) -> Error {
     Error::Disconnected { address, cause: "another broker listens there".to_owned() }
 }
 
-/// Connects without a detour. At the only node's advertised address, another cluster is refused.
-pub(super) async fn open_own(
+/// Connects to `address` itself, without redirecting to a bootstrap address. At the only node's
+/// advertised address, another cluster is refused.
+pub(super) async fn open_direct(
     cluster: &Cluster,
     address: &Address,
     options: &ConnectionOptions,
@@ -115,7 +116,7 @@ pub(super) async fn open_own(
         waited_ms,
     })??;
     if response.cluster_id.as_deref() != Some(&*expected) {
-        return Err(foreign(address.clone()));
+        return Err(wrong_broker_error(address.clone()));
     }
     Ok(connection)
 }
@@ -123,5 +124,5 @@ pub(super) async fn open_own(
 /// The advertised address that this client has had to bypass, unless it was only slow.
 pub async fn bypassed(cluster: &Cluster) -> Option<Address> {
     let address = cluster.lock().detour.as_ref()?.advertised.clone();
-    open_own(cluster, &address, &cluster.connection_options()).await.is_err().then_some(address)
+    open_direct(cluster, &address, &cluster.connection_options()).await.is_err().then_some(address)
 }

@@ -62,7 +62,8 @@ pub struct Snapshot {
 }
 
 impl PartitionInfo {
-    /// Whether `leader` only stands in for reads. Such a node lists itself as offline.
+    /// Whether `leader` only serves reads, in place of a real leader. Such a node lists itself as
+    /// offline.
     #[doc(hidden)]
     pub fn is_read_only(&self) -> bool {
         self.leader.is_some_and(|leader| self.offline.contains(&leader))
@@ -91,8 +92,8 @@ impl Snapshot {
 
     fn replicas_without_leader(&self, topic: &str) -> BTreeSet<NodeId> {
         let partitions = self.topics.get(topic).into_iter().flat_map(|info| &info.partitions);
-        let unled = partitions.filter(|one| one.leader.is_none() || one.is_read_only());
-        unled.flat_map(|one| one.replicas.iter().copied()).collect_tree()
+        let leaderless = partitions.filter(|partition| partition.leader.is_none() || partition.is_read_only());
+        leaderless.flat_map(|partition| partition.replicas.iter().copied()).collect_tree()
     }
 
     /// The broker that advertises an address, if one does.
@@ -103,7 +104,7 @@ impl Snapshot {
 
     /// Merges a response into the snapshot. `requested` are the topics of the request, and `None`
     /// means all.
-    pub(super) fn absorb(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
+    pub(super) fn merge_response(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
         if let Some(id) = &response.cluster_id {
             self.cluster_id = Some(id.to_string());
         }
@@ -124,10 +125,10 @@ impl Snapshot {
         // Outdated metadata is no evidence that a topic was deleted or replaced.
         let is_outdated = lacks_quorum(response);
         let requested = if is_outdated { Some(&[][..]) } else { requested };
-        let mut before = std::mem::take(&mut self.topics);
+        let mut previous = std::mem::take(&mut self.topics);
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
-            let known = before.remove(name.as_str());
+            let known = previous.remove(name.as_str());
             // A topic with a transient error keeps its old entry.
             let info = match topic.error_code {
                 _ if is_outdated
@@ -145,7 +146,7 @@ impl Snapshot {
         }
         if requested.is_some() {
             // Topics that were not asked for stay as they were.
-            for (name, info) in before {
+            for (name, info) in previous {
                 if !requested.is_some_and(|requested| requested.contains(&name.as_str())) {
                     self.topics.insert(name, info);
                 }
@@ -267,7 +268,7 @@ mod tests {
     #[test]
     fn a_hint_counts_when_it_is_newer_and_says_where_to_go() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
         let hint = |epoch| (NodeId(9), LeaderEpoch(epoch));
         let there = || Some(Address::new("h", 1));
         assert!(!snapshot.learn_leader("t", 0, hint(5), there()), "as old as what is known");
@@ -277,25 +278,25 @@ mod tests {
         assert!(snapshot.learn_leader("t", 0, hint(6), there()));
         assert!(snapshot.learn_leader("t", 0, hint(6), there()), "known already");
         assert_eq!(leader(&snapshot), Some(9));
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(9), "a broker that lags does not take it back");
     }
 
     #[test]
     fn trap_2_epoch_an_older_leader_epoch_does_not_bring_an_old_leader_back() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot.absorb(&response(2, 4, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(2, 4, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(1));
-        snapshot.absorb(&response(3, 6, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(3, 6, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(3));
     }
 
     #[test]
     fn trap_2_brokers_an_empty_broker_list_does_not_empty_the_clients() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot.absorb(&MetadataResponse::default(), Some(&[]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&MetadataResponse::default(), Some(&[]));
         assert_eq!(snapshot.brokers.len(), 1);
         assert_eq!(leader(&snapshot), Some(1), "topics that were not asked for stay");
     }
@@ -303,14 +304,14 @@ mod tests {
     #[test]
     fn a_topic_that_is_gone_is_forgotten_and_one_in_trouble_is_not() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot.absorb(&response(1, 5, ErrorCode::LeaderNotAvailable), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::LeaderNotAvailable), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(1));
-        snapshot.absorb(&response(1, 5, ErrorCode::UnknownTopicOrPartition), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::UnknownTopicOrPartition), Some(&["t"]));
         assert_eq!(leader(&snapshot), None);
-        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.merge_response(&response(1, 5, ErrorCode::None), Some(&["t"]));
         snapshot
-            .absorb(&MetadataResponse { topics: vec![], ..response(1, 5, ErrorCode::None) }, None);
+            .merge_response(&MetadataResponse { topics: vec![], ..response(1, 5, ErrorCode::None) }, None);
         assert_eq!(leader(&snapshot), None);
     }
 }

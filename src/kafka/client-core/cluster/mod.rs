@@ -1,4 +1,4 @@
-//! The client's picture of the cluster: brokers, topics, leaders, and a connection to each.
+//! The client's view of the cluster: brokers, topics, leaders, and a connection to each.
 //!
 //! Starts from a bootstrap list, follows what metadata says, and goes back to the list when no
 //! broker it knows can be reached (KIP-899).
@@ -81,7 +81,7 @@ pub struct Cluster {
     options: ClusterOptions,
     security: Security,
     state: Mutex<State>,
-    own: std::sync::Weak<Self>,
+    weak_self: std::sync::Weak<Self>,
 }
 
 #[derive(Debug, Default)]
@@ -92,9 +92,9 @@ struct State {
     /// A working connection, for requests that any broker can serve.
     any: Option<Connection>,
     /// The broker that most recently failed to respond. Others are tried before it.
-    silent: Option<Address>,
+    unresponsive: Option<Address>,
     /// When a search for a broker with a quorum last failed.
-    searched: Option<Instant>,
+    quorum_search_failed_at: Option<Instant>,
     detour: Option<detour::Detour>,
 }
 
@@ -119,9 +119,9 @@ impl Cluster {
         Self::connect_with_boxed(options, security).await
     }
 
-    /// Another handle of this cluster.
+    /// Returns another `Arc` of this cluster.
     pub(crate) fn shared(&self) -> Arc<Self> {
-        self.own.upgrade().expect("invariant: a cluster is only made inside an Arc")
+        self.weak_self.upgrade().expect("invariant: a cluster is only made inside an Arc")
     }
 
     fn connect_with_boxed(
@@ -137,11 +137,11 @@ impl Cluster {
                 // busy machine, that would use up the time that a broker has to respond.
                 let _: [u8; 1] = purlin_security::random();
             }
-            let cluster = Arc::new_cyclic(|own| Self {
+            let cluster = Arc::new_cyclic(|weak_self| Self {
                 options,
                 security,
                 state: Mutex::default(),
-                own: own.clone(),
+                weak_self: weak_self.clone(),
             });
             match cluster.refresh(Some(&[])).await {
                 Ok(()) => Ok(cluster),
@@ -268,7 +268,7 @@ impl Cluster {
         let response = self.call_any(&request).await?;
         let response = self.prefer_majority(&request, response).await;
         let mut state = self.lock();
-        state.snapshot.absorb(&response, topics);
+        state.snapshot.merge_response(&response, topics);
         state.refreshed = Some(Instant::now());
         Ok(response)
     }
@@ -301,7 +301,7 @@ impl Cluster {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Cluster {
-    /// Whether a partition is served by a read-only stand-in, as far as known.
+    /// Whether a partition is served by a read-only replica in place of a leader, as far as known.
     pub fn is_read_only(&self, topic: &str, partition: i32) -> bool {
         self.topic(topic)
             .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
@@ -351,9 +351,9 @@ impl Cluster {
     }
 
     pub async fn connection(&self, node: NodeId, purpose: Purpose) -> Result<Connection, Error> {
-        let (cell, address) = {
+        let (slot, address) = {
             let mut state = self.lock();
-            let Some(address) = state.snapshot.brokers.get(&node).map(|b| b.address.clone()) else {
+            let Some(address) = state.snapshot.brokers.get(&node).map(|broker| broker.address.clone()) else {
                 return Err(Error::Refused {
                     what: format!("broker {node}"),
                     code: ErrorCode::BrokerNotAvailable,
@@ -361,23 +361,23 @@ impl Cluster {
                 });
             };
             let routed = state.route(&address);
-            let cell = state.slots.entry((node, purpose)).or_default();
+            let slot = state.slots.entry((node, purpose)).or_default();
             // A broker that came back may have another address.
-            if cell.get().is_some_and(|open| {
+            if slot.get().is_some_and(|open| {
                 open.is_closed() || ![&address, &routed].contains(&open.address())
             }) {
-                *cell = Arc::default();
+                *slot = Arc::default();
             }
-            (cell.clone(), address)
+            (slot.clone(), address)
         };
-        if let Some(open) = cell.get() {
+        if let Some(open) = slot.get() {
             return Ok(open.clone());
         }
         // The connection opens in a task of its own, because other callers wait for this attempt. A
         // consumer keeps its unfinished requests between calls, and does not poll them while its
         // owner makes another request.
         let cluster = self.shared();
-        let opening = async move { cell.get_or_try_init(|| cluster.open(&address)).await.cloned() };
+        let opening = async move { slot.get_or_try_init(|| cluster.open(&address)).await.cloned() };
         let mut task = AbortOnDrop(spawn::spawn("client-connect", opening));
         (&mut task.0).await.ok().flatten().unwrap_or(Err(Error::Closed))
     }

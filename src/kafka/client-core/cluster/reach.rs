@@ -34,21 +34,21 @@ impl Cluster {
             Some(closed) => self.avoid(closed.address()),
             None => {}
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let limit = Duration::from_millis(self.options.reach_timeout_ms);
         let mut attempts: Vec<Attempt> = Vec::new();
         // The first retries are quick, since a starting broker may be up within milliseconds.
         let mut backoff = Backoff::new(self.options.retry_backoff_ms.min(50));
         loop {
-            let mut hopeless = true;
+            let mut only_non_brokers = true;
             let mut refusal = None;
             let mut untried = self.candidates().into_iter();
             let mut pending = FuturesUnordered::new();
             loop {
-                let rest = limit.saturating_sub(begun.elapsed());
+                let remaining = limit.saturating_sub(started.elapsed());
                 let is_first = attempts.is_empty() && pending.is_empty();
-                if let Some(address) = untried.next().filter(|_| is_first || !rest.is_zero()) {
-                    pending.push(async move { (self.try_address(&address, rest).await, address) });
+                if let Some(address) = untried.next().filter(|_| is_first || !remaining.is_zero()) {
+                    pending.push(async move { (self.try_address(&address, remaining).await, address) });
                 }
                 let Ok(done) = tokio::time::timeout(HEAD_START, pending.next()).await else {
                     continue;
@@ -62,30 +62,30 @@ impl Cluster {
                     Err(error) if is_refusal(&error) => refusal = Some(error),
                     Err(error) => {
                         // Another program listens there; it will not turn into a broker.
-                        hopeless &= matches!(error, Error::Protocol { .. });
-                        note(&mut attempts, address, &error);
+                        only_non_brokers &= matches!(error, Error::Protocol { .. });
+                        record_attempt(&mut attempts, address, &error);
                     }
                 }
             }
             if let Some(refusal) = refusal {
                 return Err(refusal);
             }
-            if hopeless || begun.elapsed() >= limit {
-                let waited_ms = begun.elapsed().as_millis() as u64;
+            if only_non_brokers || started.elapsed() >= limit {
+                let waited_ms = started.elapsed().as_millis() as u64;
                 return Err(Error::Unreachable { attempts, waited_ms });
             }
-            let rest = limit.saturating_sub(begun.elapsed());
-            tokio::time::sleep(backoff.step().min(rest)).await;
+            let remaining = limit.saturating_sub(started.elapsed());
+            tokio::time::sleep(backoff.step().min(remaining)).await;
         }
     }
 
-    /// Has the next call that any broker can answer go to another, if there is one.
+    /// Makes the next request that any broker can serve prefer another broker than this one.
     pub(super) fn avoid(&self, address: &Address) {
         let mut state = self.lock();
         if state.any.as_ref().is_some_and(|any| any.address() == address) {
             state.any = None;
         }
-        state.silent = Some(address.clone());
+        state.unresponsive = Some(address.clone());
     }
 
     /// Waits for a broker's response unless the cluster has replaced that broker. A hung broker
@@ -103,7 +103,7 @@ impl Cluster {
         tokio::select! {
             biased;
             response = response => response,
-            () = self.until_gone(connection, topics) => {
+            () = self.until_replaced(connection, topics) => {
                 Err(connection.give_up("it is unresponsive, and the cluster has replaced it"))
             }
         }
@@ -111,7 +111,7 @@ impl Cluster {
 
     /// Waits until the cluster has replaced the broker. This is separate from
     /// [`Self::unless_gone`], so that it is not compiled again for each type of response.
-    async fn until_gone<'a>(&self, connection: &Connection, topics: impl Fn() -> Vec<&'a str>) {
+    async fn until_replaced<'a>(&self, connection: &Connection, topics: impl Fn() -> Vec<&'a str>) {
         if self.lock().snapshot.node_at(connection.address()).is_none() {
             // The broker advertises another address, so metadata cannot show that it is gone.
             return std::future::pending().await;
@@ -121,7 +121,7 @@ impl Cluster {
         let mut pauses = [suspect_after].into_iter().chain([suspect_after / 8; QUICK_CHECKS]);
         loop {
             tokio::time::sleep(pauses.next().unwrap_or(suspect_after)).await;
-            if self.is_gone(connection.address(), topics()).await {
+            if self.is_replaced(connection.address(), topics()).await {
                 return;
             }
         }
@@ -129,10 +129,10 @@ impl Cluster {
 
     /// Asks other brokers whether the one at `address` has left the metadata, or no longer leads
     /// any partition of these topics.
-    async fn is_gone(&self, address: &Address, mut topics: Vec<&str>) -> bool {
-        let is_alone =
+    async fn is_replaced(&self, address: &Address, mut topics: Vec<&str>) -> bool {
+        let is_only_broker =
             self.lock().snapshot.brokers.values().all(|broker| broker.address == *address);
-        if is_alone {
+        if is_only_broker {
             return false;
         }
         topics.sort_dyn();
@@ -175,11 +175,11 @@ impl Cluster {
         })
     }
 
-    async fn try_address(&self, address: &Address, rest: Duration) -> Result<Connection, Error> {
+    async fn try_address(&self, address: &Address, remaining: Duration) -> Result<Connection, Error> {
         let mut options = self.connection_options();
-        let rest_ms = rest.as_millis() as u64;
-        options.connect_timeout_ms = options.connect_timeout_ms.min(rest_ms.max(1));
-        super::detour::open_own(self, address, &options).await
+        let remaining_ms = remaining.as_millis() as u64;
+        options.connect_timeout_ms = options.connect_timeout_ms.min(remaining_ms.max(1));
+        super::detour::open_direct(self, address, &options).await
     }
 
     /// Brokers that metadata named, then the bootstrap list.
@@ -193,10 +193,10 @@ impl Cluster {
                 all.push(address.clone());
             }
         }
-        let silent = self.lock().silent.clone();
+        let unresponsive = self.lock().unresponsive.clone();
         // The list is rotated, so that two brokers of a minority cannot pass a client back and
         // forth.
-        let after = all.iter().position(|address| Some(address) == silent.as_ref());
+        let after = all.iter().position(|address| Some(address) == unresponsive.as_ref());
         all.rotate_left(after.map_or(0, |index| index + 1));
         all
     }
@@ -212,7 +212,7 @@ fn is_refusal(error: &Error) -> bool {
         )
 }
 
-fn note(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
+fn record_attempt(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
     let cause = match error {
         Error::Disconnected { cause, .. } => cause.clone(),
         Error::Timeout { what: LOGIN, waited_ms, .. } => {

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub struct Retry {
     backoff: Backoff,
-    begun: Instant,
+    started: Instant,
     limit: Duration,
 }
 
 impl Retry {
     pub fn new(backoff: Backoff, limit: Duration) -> Self {
-        Self { backoff, begun: Instant::now(), limit }
+        Self { backoff, started: Instant::now(), limit }
     }
 
     /// Repeats an idempotent `attempt` while its errors are transient.
@@ -55,7 +55,7 @@ impl Retry {
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 }
 
@@ -67,11 +67,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_transient_errors_are_retried_and_only_until_the_limit() {
         for (code, expected_ms) in [(InvalidRequest, 0), (LeaderNotAvailable, 100 + 200 + 400)] {
-            let begun = Instant::now();
+            let started = Instant::now();
             let retry = Retry::new(Backoff::new(100), Duration::from_millis(500));
             let outcome = retry.run(|| async { Err::<(), _>(Error::refused("x", code, None)) });
             assert_eq!(outcome.await.unwrap_err().code(), Some(code));
-            assert_eq!(begun.elapsed().as_millis(), expected_ms);
+            assert_eq!(started.elapsed().as_millis(), expected_ms);
         }
     }
 }

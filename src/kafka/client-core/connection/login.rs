@@ -2,7 +2,7 @@
 //!
 //! The writer task does both, so that no other request comes between the messages of a login.
 
-use super::{Error, Shared, parse_response, words};
+use super::{Error, Shared, parse_response, describe_io_error};
 use bytes::Bytes;
 use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
 use purlin_base::protocol::header::encode_request;
@@ -24,7 +24,7 @@ pub(super) type Response = (Bytes, oneshot::Sender<()>);
 
 /// How a connection logs in.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct Config {
     pub(super) credentials: Credentials,
     /// The negotiated version of SaslAuthenticate.
     pub(super) version: i16,
@@ -34,14 +34,14 @@ pub(super) struct Plan {
 /// The login state of the writer task.
 pub(super) struct Session {
     responses: mpsc::Receiver<Response>,
-    reader: Option<oneshot::Sender<()>>,
+    reader_guard: Option<oneshot::Sender<()>>,
     /// When the next login is due, or `None` if the session never expires.
     due: Option<Instant>,
 }
 
 impl Session {
     pub(super) fn new(responses: mpsc::Receiver<Response>) -> Self {
-        Self { responses, reader: None, due: Some(Instant::now()) }
+        Self { responses, reader_guard: None, due: Some(Instant::now()) }
     }
 
     /// Logs in if that is due. The timeouts of the waiting requests bound the time.
@@ -50,13 +50,13 @@ impl Session {
         shared: &Shared,
         socket: &mut BufWriter<WriteHalf>,
     ) -> Result<(), Error> {
-        let Some(plan) = shared.login.get() else { return Ok(()) };
-        let begun = Instant::now();
-        if self.due.is_some_and(|due| due <= begun) {
-            let lifetime_ms = Box::pin(self.log_in(plan, shared, socket)).await?;
-            self.reader = None;
+        let Some(config) = shared.login.get() else { return Ok(()) };
+        let started = Instant::now();
+        if self.due.is_some_and(|due| due <= started) {
+            let lifetime_ms = Box::pin(self.log_in(config, shared, socket)).await?;
+            self.reader_guard = None;
             let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
-            self.due = lifetime.and_then(|ms| begun.checked_add(Duration::from_millis(ms / 3 * 2)));
+            self.due = lifetime.and_then(|ms| started.checked_add(Duration::from_millis(ms / 3 * 2)));
         }
         Ok(())
     }
@@ -64,23 +64,23 @@ impl Session {
     /// Runs the SASL exchange, and returns the session's lifetime in milliseconds.
     async fn log_in(
         &mut self,
-        plan: &Plan,
+        config: &Config,
         shared: &Shared,
         socket: &mut BufWriter<WriteHalf>,
     ) -> Result<i64, Error> {
-        let mechanism = plan.credentials.mechanism().name();
+        let mechanism = config.credentials.mechanism().name();
         let what = format!("{mechanism} login at {}", shared.address);
         let refused = |code, message: &str| Error::refused(&what, code, Some(message));
         let failed = |message: &str| refused(ErrorCode::SaslAuthenticationFailed, message);
         // An identity provider may recover, so its failure is a retriable error.
-        let (mut message, mut exchange) = (plan.credentials.start().await)
+        let (mut message, mut exchange) = (config.credentials.start().await)
             .map_err(|cause| Error::Disconnected { address: shared.address.clone(), cause })?;
 
         let handshake = SaslHandshakeRequest {
             mechanism: Str::from_static(mechanism),
             ..SaslHandshakeRequest::default()
         };
-        let response = self.call(plan, shared, socket, &handshake, 1).await?;
+        let response = self.call(config, shared, socket, &handshake, 1).await?;
         match response.error_code {
             ErrorCode::None => {}
             code @ ErrorCode::UnsupportedSaslMechanism => {
@@ -97,7 +97,7 @@ impl Session {
                 auth_bytes: message.into(),
                 ..SaslAuthenticateRequest::default()
             };
-            let response = self.call(plan, shared, socket, &request, plan.version).await?;
+            let response = self.call(config, shared, socket, &request, config.version).await?;
             if response.error_code != ErrorCode::None {
                 let message = response.error_message.as_deref().unwrap_or_default();
                 return Err(refused(response.error_code, message));
@@ -112,22 +112,22 @@ impl Session {
 
     async fn call<R: Request>(
         &mut self,
-        plan: &Plan,
+        config: &Config,
         shared: &Shared,
         socket: &mut BufWriter<WriteHalf>,
         request: &R,
         version: i16,
     ) -> Result<R::Response, Error> {
         let frame =
-            encode_request(request, version, CORRELATION_ID, Some(&plan.client_id)).concat();
+            encode_request(request, version, CORRELATION_ID, Some(&config.client_id)).concat();
         let broken =
-            |error| Error::Disconnected { address: shared.address.clone(), cause: words(&error) };
-        self.reader = None;
+            |error| Error::Disconnected { address: shared.address.clone(), cause: describe_io_error(&error) };
+        self.reader_guard = None;
         socket.write_all(&frame).await.map_err(broken)?;
         socket.flush().await.map_err(broken)?;
-        let (response, reader) =
+        let (response, reader_guard) =
             self.responses.recv().await.ok_or_else(|| shared.disconnected())?;
-        self.reader = Some(reader);
+        self.reader_guard = Some(reader_guard);
         parse_response::<R>(&shared.address, response, version)
     }
 }

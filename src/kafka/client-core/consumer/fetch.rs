@@ -18,20 +18,20 @@ use std::time::Duration;
 
 pub(super) struct FetchResult {
     pub(super) throttle: Duration,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<PartitionResult>,
 }
 
-pub(super) struct Part {
+pub(super) struct PartitionResult {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
     /// The offset that was requested.
     pub(super) offset: Offset,
-    pub(super) outcome: Result<Fetched, Error>,
+    pub(super) outcome: Result<FetchedBatches, Error>,
 }
 
 /// The batches of one partition in one response.
 #[derive(Debug, Clone)]
-pub(super) struct Fetched {
+pub(super) struct FetchedBatches {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
     /// The offset of the next fetch, or `None` if there were no records.
@@ -58,11 +58,11 @@ pub(super) async fn fetch(
     options: &ConsumerOptions,
 ) -> Result<FetchResult, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
-    let naming = TopicNaming::for_topics(requested.iter().map(|one| one.topic_id));
+    let naming = TopicNaming::for_topics(requested.iter().map(|wanted| wanted.topic_id));
     let request = request(cluster, requested, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
-    let topics = || requested.iter().map(|one| &*one.topic).collect();
+    let topics = || requested.iter().map(|wanted| &*wanted.topic).collect();
     let response = reader::send(cluster, &connection, &request, naming, timeout, topics).await?;
     check(response.error_code(), None, || format!("fetching from broker {node}"))?;
     Ok(parts(requested, response, options))
@@ -73,16 +73,16 @@ fn request(
     requested: &[PartitionRequest],
     options: &ConsumerOptions,
 ) -> FetchRequest {
-    let rows = requested.iter().map(|one| {
-        let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
+    let rows = requested.iter().map(|wanted| {
+        let epoch = cluster.leader(&wanted.topic, wanted.partition).map(|(_, epoch)| epoch);
         // A large jump in the epoch means a cut-over or a forced recovery, which may have replaced
         // records. The broker is then asked to check for divergence (KIP-320).
-        let has_jumped = epoch.is_some_and(|epoch| reader::is_epoch_jump(one.last_epoch, epoch));
+        let has_jumped = epoch.is_some_and(|epoch| reader::is_epoch_jump(wanted.last_epoch, epoch));
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
         let mut row =
-            reader::fetch_row(one.partition, epoch, one.offset, options.partition_bytes_max);
-        row.last_fetched_epoch = if has_jumped { one.last_epoch } else { LeaderEpoch::NONE };
-        (&*one.topic, one.topic_id, row)
+            reader::fetch_row(wanted.partition, epoch, wanted.offset, options.partition_bytes_max);
+        row.last_fetched_epoch = if has_jumped { wanted.last_epoch } else { LeaderEpoch::NONE };
+        (&*wanted.topic, wanted.topic_id, row)
     });
     let wait_ms = i32::try_from(options.fetch_wait_ms_max).unwrap_or(i32::MAX);
     let mut request =
@@ -97,26 +97,26 @@ fn parts(
     options: &ConsumerOptions,
 ) -> FetchResult {
     let throttle = response.throttle();
-    let keys = requested.iter().map(|one| (&*one.topic, one.topic_id, one.partition, one));
-    let parts = response.into_partitions(keys).into_iter().map(|(one, data)| Part {
-        topic: one.topic.clone(),
-        partition: one.partition,
-        offset: one.offset,
-        outcome: fetched(one, data, options.isolation),
+    let keys = requested.iter().map(|request| (&*request.topic, request.topic_id, request.partition, request));
+    let parts = response.into_partitions(keys).into_iter().map(|(request, data)| PartitionResult {
+        topic: request.topic.clone(),
+        partition: request.partition,
+        offset: request.offset,
+        outcome: fetched(request, data, options.isolation),
     });
     FetchResult { throttle, parts: parts.collect() }
 }
 
 pub(super) fn fetched(
-    one: &PartitionRequest,
+    request: &PartitionRequest,
     data: PartitionData,
     isolation: Isolation,
-) -> Result<Fetched, Error> {
+) -> Result<FetchedBatches, Error> {
     let diverged_at = match PartitionStatus::of(&data) {
         PartitionStatus::Batches => None,
         PartitionStatus::Diverged(end) => (end >= Offset::ZERO).then_some(end),
         PartitionStatus::OutOfRange | PartitionStatus::Failed(_) => {
-            let what = format!("reading {}-{} at offset {}", one.topic, one.partition, one.offset);
+            let what = format!("reading {}-{} at offset {}", request.topic, request.partition, request.offset);
             return Err(Error::refused(what, data.error_code, None));
         }
     };
@@ -137,7 +137,7 @@ pub(super) fn fetched(
     for batch in &mut iter {
         match batch {
             Ok((header, _)) => {
-                next_offset = Some(header.next_offset().max(one.offset));
+                next_offset = Some(header.next_offset().max(request.offset));
                 last_epoch = header.leader_epoch;
             }
             // Brokers may truncate the last batch.
@@ -145,16 +145,16 @@ pub(super) fn fetched(
             Err(cause) => {
                 // If valid batches precede the error, it is reported once they have been read.
                 if next_offset.is_none() {
-                    return Err(corrupt(one, cause));
+                    return Err(corrupt(request, cause));
                 }
             }
         }
     }
-    let whole = iter.position();
-    let rest = if is_truncated { records.slice(..whole) } else { records };
-    Ok(Fetched {
-        topic: one.topic.clone(),
-        partition: one.partition,
+    let complete_bytes = iter.position();
+    let rest = if is_truncated { records.slice(..complete_bytes) } else { records };
+    Ok(FetchedBatches {
+        topic: request.topic.clone(),
+        partition: request.partition,
         next_offset,
         last_epoch,
         diverged_at,
@@ -167,16 +167,16 @@ pub(super) fn fetched(
     })
 }
 
-fn corrupt(one: &PartitionRequest, cause: BatchError) -> Error {
+fn corrupt(request: &PartitionRequest, cause: BatchError) -> Error {
     Error::Corrupt {
-        topic: one.topic.to_string(),
-        partition: one.partition,
-        offset: one.offset,
+        topic: request.topic.to_string(),
+        partition: request.partition,
+        offset: request.offset,
         cause,
     }
 }
 
-impl Fetched {
+impl FetchedBatches {
     /// Whether nothing is left.
     pub(super) fn is_read(&self) -> bool {
         self.rest.is_empty()
@@ -193,7 +193,7 @@ impl Fetched {
                     return Some(Err(Error::Corrupt {
                         topic: self.topic.to_string(),
                         partition: self.partition,
-                        offset: position.handed_out,
+                        offset: position.next_to_deliver,
                         cause,
                     }));
                 }
@@ -205,13 +205,13 @@ impl Fetched {
     fn take_batch(&mut self, position: &mut Position) -> Result<Option<Batch>, BatchError> {
         let header = BatchHeader::parse_checked(&self.rest)?;
         let bytes = self.rest.split_to(header.total_bytes());
-        let from = position.handed_out;
+        let from = position.next_to_deliver;
         let next = header.next_offset();
         let is_aborted = self.track_aborts(&header, &bytes)?;
         if next <= from {
             return Ok(None);
         }
-        position.handed_out = next;
+        position.next_to_deliver = next;
         position.leader_epoch = header.leader_epoch;
         if header.is_control() || is_aborted {
             return Ok(None);

@@ -20,14 +20,14 @@ use super::cluster::Cluster;
 use super::reader::{Failure, is_transient};
 use super::{Error, cluster::Backoff};
 use bytes::Bytes;
-use fetch::Fetched;
+use fetch::FetchedBatches;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use partition::Position;
 use purlin_base::protocol::records::{BatchHeader, Header, Record, Records, TimestampKind};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
-use reset::{Outcome, Reset};
+use reset::{ResetOutcome, Reset};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,9 @@ use tokio::time::Instant;
 
 /// Fetched bytes that wait to be read, per consumer, before fetching pauses.
 const CLIENT_FETCHED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A partition that a consumer reads: its topic's name and its index.
+pub type AssignedPartition = (Arc<str>, i32);
 
 /// Where to begin in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +148,7 @@ pub struct Batch {
 impl Batch {
     /// The topic and the partition.
     #[must_use]
-    pub fn place(&self) -> (Arc<str>, i32) {
+    pub fn place(&self) -> AssignedPartition {
         (self.topic.clone(), self.partition)
     }
 
@@ -204,7 +207,7 @@ pub struct Progress {
     pub partition: i32,
     /// Offset of the next record to be handed out.
     pub position: Offset,
-    /// The high watermark (or last stable offset) that the last fetch told, if there was one.
+    /// The high watermark (or last stable offset) that the last fetch reported, if there was one.
     pub end: Option<Offset>,
 }
 
@@ -212,13 +215,13 @@ pub struct Progress {
 pub struct Consumer {
     cluster: Arc<Cluster>,
     options: ConsumerOptions,
-    positions: BTreeMap<(Arc<str>, i32), Position>,
+    positions: BTreeMap<AssignedPartition, Position>,
     /// The data that was fetched and is not read yet.
-    ready: VecDeque<Fetched>,
+    ready: VecDeque<FetchedBatches>,
     ready_bytes: usize,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// An event that completed when the new fetches were first polled. It is handled next.
-    early: Option<Event>,
+    early_event: Option<Event>,
     /// The pending offset resets. There is at most one per partition, because no fetch begins until
     /// all have ended.
     resets: VecDeque<Reset>,
@@ -266,7 +269,7 @@ impl Consumer {
             ready: VecDeque::new(),
             ready_bytes: 0,
             events: FuturesUnordered::new(),
-            early: None,
+            early_event: None,
             resets: VecDeque::new(),
             fetching: HashSet::new(),
             refreshing: false,
@@ -310,8 +313,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds a partition of one incarnation of a topic, from a known offset. When the name stands for
-    /// another incarnation, the partition waits.
+    /// Adds a partition of one incarnation of a topic, from a known offset. While the name belongs
+    /// to a topic with another id, the partition is not fetched.
     pub(super) fn assign_at(
         &mut self,
         topic: &Arc<str>,
@@ -350,9 +353,9 @@ impl Consumer {
 
     fn drop_fetched(&mut self, topic: &Arc<str>, partition: i32) {
         self.resets
-            .retain(|one| one.topic_partition.0 != *topic || one.topic_partition.1 != partition);
-        self.ready.retain(|one| one.topic != *topic || one.partition != partition);
-        self.ready_bytes = self.ready.iter().map(|one| one.bytes).sum();
+            .retain(|reset| reset.topic_partition.0 != *topic || reset.topic_partition.1 != partition);
+        self.ready.retain(|fetched| fetched.topic != *topic || fetched.partition != partition);
+        self.ready_bytes = self.ready.iter().map(|fetched| fetched.bytes).sum();
     }
 
     /// The next offset to hand out in a partition, and the leader epoch of the record before it.
@@ -362,7 +365,7 @@ impl Consumer {
         partition: i32,
     ) -> Option<(Offset, LeaderEpoch)> {
         let position = self.positions.get(&(topic.clone(), partition))?;
-        Some((position.handed_out, position.leader_epoch))
+        Some((position.next_to_deliver, position.leader_epoch))
     }
 
     /// Whether some partition has not reached its stop offset.
@@ -405,8 +408,8 @@ impl Consumer {
             .map(|((topic, partition), position)| Progress {
                 topic: topic.clone(),
                 partition: *partition,
-                position: position.handed_out,
-                end: position.end_known,
+                position: position.next_to_deliver,
+                end: position.known_end,
             })
             .collect()
     }
@@ -439,7 +442,7 @@ impl Consumer {
                 self.finish_reset().await?;
                 continue;
             }
-            if let Some(event) = self.early.take() {
+            if let Some(event) = self.early_event.take() {
                 self.handle(event).await?;
                 continue;
             }
@@ -477,7 +480,7 @@ impl Consumer {
         // most recently go last (KIP-74).
         let mut positions: Vec<_> = self.positions.iter_mut().collect();
         positions.retain(|(_, position)| !position.is_fetched() && !position.fetching);
-        positions.sort_by_key(|(_, position)| position.served);
+        positions.sort_by_key(|(_, position)| position.last_served_at);
         for ((topic, partition), position) in positions {
             let info = self.cluster.topic(topic);
             let Some(info) = info.as_ref() else {
@@ -508,9 +511,9 @@ impl Consumer {
             });
         }
         for (node, requested) in by_leader {
-            for one in &requested {
-                if let Some(at) = self.positions.get_mut(&(one.topic.clone(), one.partition)) {
-                    at.fetching = true;
+            for request in &requested {
+                if let Some(position) = self.positions.get_mut(&(request.topic.clone(), request.partition)) {
+                    position.fetching = true;
                 }
             }
             self.fetching.insert(node);
@@ -547,9 +550,9 @@ impl Consumer {
             }
             Event::Fetched { node, requested, response } => {
                 self.fetching.remove(&node);
-                for one in &requested {
-                    if let Some(at) = self.positions.get_mut(&(one.topic.clone(), one.partition)) {
-                        at.fetching = false;
+                for request in &requested {
+                    if let Some(position) = self.positions.get_mut(&(request.topic.clone(), request.partition)) {
+                        position.fetching = false;
                     }
                 }
                 match response {
@@ -559,7 +562,7 @@ impl Consumer {
                 // The next fetch is sent before the response is read. It has to be polled for that,
                 // and the yield lets the writer task run if it shares this thread.
                 self.begin_fetches()?;
-                self.early = self.events.next().now_or_never().flatten();
+                self.early_event = self.events.next().now_or_never().flatten();
                 tokio::task::yield_now().await;
                 Ok(())
             }
@@ -576,21 +579,22 @@ impl Consumer {
             return Err(error.clone());
         }
         let requested = requested.unwrap_or_default().iter();
-        self.schedule_retry(requested.map(|one| (one.topic.clone(), one.partition)), error)
+        self.schedule_retry(requested.map(|request| (request.topic.clone(), request.partition)), error)
     }
 
-    /// Retries these partitions after a while, with fresh leaders, each until the timeout.
+    /// Retries these partitions after a while, with fresh metadata. Fails once one has been failing
+    /// for `patience_ms`.
     fn schedule_retry(
         &mut self,
-        topic_partitions: impl IntoIterator<Item = (Arc<str>, i32)>,
+        topic_partitions: impl IntoIterator<Item = AssignedPartition>,
         error: &Error,
     ) -> Result<(), Error> {
         self.refresh_wanted = true;
         self.not_before = Instant::now() + self.backoff.step();
         let patience_ms = self.options.patience_ms;
         for topic_partition in topic_partitions {
-            if let Some(at) = self.positions.get_mut(&topic_partition) {
-                at.note_failure(error, patience_ms)?;
+            if let Some(position) = self.positions.get_mut(&topic_partition) {
+                position.note_failure(error, patience_ms)?;
             }
         }
         Ok(())
@@ -613,19 +617,19 @@ impl Consumer {
                 continue;
             }
             match part.outcome {
-                Ok(fetch::Fetched { diverged_at: Some(fork), .. }) => {
+                Ok(fetch::FetchedBatches { diverged_at: Some(divergence), .. }) => {
                     purlin_base::warn!(
-                        "{}-{} has other records from offset {fork} on; reading goes on there",
+                        "{}-{} has other records from offset {divergence} on; reading goes on there",
                         key.0,
                         key.1
                     );
-                    let offset = fork.min(position.handed_out);
+                    let offset = divergence.min(position.next_to_deliver);
                     self.seek(&key.0, key.1, offset);
                 }
                 Ok(fetched) => {
                     position.note_success(fetched.end);
                     if let Some(next) = fetched.next_offset {
-                        position.served = Some(Instant::now());
+                        position.last_served_at = Some(Instant::now());
                         position.fetch_from = next;
                         position.fetched_epoch = fetched.last_epoch;
                         self.ready_bytes += fetched.bytes;
@@ -639,7 +643,7 @@ impl Consumer {
                 Err(error) => {
                     has_no_errors = false;
                     if error.code() == Some(purlin_base::protocol::ErrorCode::KafkaStorageError)
-                        && position.reported.replace(part.offset) != Some(part.offset)
+                        && position.warned_offset.replace(part.offset) != Some(part.offset)
                     {
                         purlin_base::warn!(
                             "waiting for the bucket, or for a broker's disk, at offset {} of \
@@ -649,9 +653,9 @@ impl Consumer {
                             key.1
                         );
                     }
-                    let alone: Vec<PartitionRequest> =
-                        requested.iter().filter(|one| one.is_of(&key)).cloned().collect();
-                    self.retry_or_fail(Some(&alone), &error)?;
+                    let failed_request: Vec<PartitionRequest> =
+                        requested.iter().filter(|request| request.is_for(&key)).cloned().collect();
+                    self.retry_or_fail(Some(&failed_request), &error)?;
                 }
             }
         }
@@ -666,19 +670,19 @@ impl Consumer {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;
         let topic_partition = reset.topic_partition.clone();
-        let refused = reset.refused;
+        let refused_offset = reset.refused_offset;
         self.resets.pop_front();
         if self
             .positions
             .get(&topic_partition)
-            .is_none_or(|position| position.fetch_from != refused)
+            .is_none_or(|position| position.fetch_from != refused_offset)
         {
             // The partition was assigned again meanwhile.
             return Ok(());
         }
         match outcome? {
-            Outcome::Retry(error) => self.schedule_retry([topic_partition], &error),
-            Outcome::Seek(offset, error) => {
+            ResetOutcome::Retry(error) => self.schedule_retry([topic_partition], &error),
+            ResetOutcome::Seek(offset, error) => {
                 purlin_base::warn!("{error}; reading goes on at {offset}");
                 self.seek(&topic_partition.0, topic_partition.1, offset);
                 Ok(())
@@ -688,7 +692,7 @@ impl Consumer {
 }
 
 impl PartitionRequest {
-    fn is_of(&self, (topic, partition): &(Arc<str>, i32)) -> bool {
+    fn is_for(&self, (topic, partition): &AssignedPartition) -> bool {
         self.topic == *topic && self.partition == *partition
     }
 }

@@ -78,19 +78,19 @@ impl Lookup<'_> {
                 && error.code() == Some(ErrorCode::OffsetNotAvailable)
                 && cluster.is_read_only(topic, partition)
         };
-        let mut found = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
         let mut retry = cluster.retry();
         loop {
-            let mut last = None;
+            let mut last_error = None;
             let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
-            for partition in partitions.iter().filter(|one| !found.contains_key(*one)) {
+            for partition in partitions.iter().filter(|index| !offsets.contains_key(*index)) {
                 match cluster.leader(topic, *partition) {
                     Some((node, epoch)) => {
                         by_leader.entry(node).or_default().push((topic, *partition, epoch))
                     }
                     None => {
                         let what = format!("partition {topic}-{partition}");
-                        last = Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
+                        last_error = Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
                     }
                 }
             }
@@ -102,23 +102,23 @@ impl Lookup<'_> {
                     Ok(responses) => {
                         for (partition, result) in responses {
                             match result {
-                                Ok(offset) => drop(found.insert(partition, offset)),
+                                Ok(offset) => drop(offsets.insert(partition, offset)),
                                 Err(error) if is_unknowable(partition, &error) => {
-                                    found.insert(partition, Offset::NONE);
+                                    offsets.insert(partition, Offset::NONE);
                                 }
-                                Err(error) => last = Some(error),
+                                Err(error) => last_error = Some(error),
                             }
                         }
                     }
-                    Err(error) => last = Some(error),
+                    Err(error) => last_error = Some(error),
                 }
             }
-            if partitions.iter().all(|one| found.contains_key(one)) {
-                return Ok(found);
+            if partitions.iter().all(|index| offsets.contains_key(index)) {
+                return Ok(offsets);
             }
             let what = format!("looking up offsets of '{topic}'");
             let error =
-                last.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
+                last_error.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
             if !is_transient(&error) || !retry.wait().await {
                 return Err(error);
             }
@@ -173,7 +173,7 @@ impl Lookup<'_> {
         let stops = match until {
             None => return Ok(ends),
             Some(StartAt::Offset(offset)) => {
-                partitions.iter().map(|one| (*one, offset)).collect_tree()
+                partitions.iter().map(|index| (*index, offset)).collect_tree()
             }
             Some(until) => self.resolve(partitions, until).await?,
         };
@@ -215,9 +215,9 @@ impl Lookup<'_> {
         partitions: &[i32],
         start: StartAt,
     ) -> Result<BTreeMap<i32, Offset>, Error> {
-        let look = |query| self.find(partitions, query);
+        let look_up = |query| self.find(partitions, query);
         match start {
-            StartAt::Earliest => look(OffsetQuery::Earliest).await,
+            StartAt::Earliest => look_up(OffsetQuery::Earliest).await,
             // An outdated end would deliver records from before the call.
             StartAt::Latest => {
                 Self { accepts_read_only: false, ..self }
@@ -225,29 +225,29 @@ impl Lookup<'_> {
                     .await
             }
             StartAt::Timestamp(time) => {
-                let mut found = look(OffsetQuery::At(time)).await?;
-                if found.values().any(|offset| offset.0 < 0) {
+                let mut offsets = look_up(OffsetQuery::At(time)).await?;
+                if offsets.values().any(|offset| offset.0 < 0) {
                     let ends = self.ends(partitions).await?;
                     // A record may have arrived between the first look-up and the ends.
-                    found = look(OffsetQuery::At(time)).await?;
-                    for (partition, offset) in &mut found {
+                    offsets = look_up(OffsetQuery::At(time)).await?;
+                    for (partition, offset) in &mut offsets {
                         if offset.0 < 0 {
                             *offset = ends.get(partition).map_or(Offset::ZERO, |end| end.offset);
                         }
                     }
                 }
-                Ok(found)
+                Ok(offsets)
             }
             StartAt::Tail(count) => {
-                let earliest = look(OffsetQuery::Earliest).await?;
-                let held = |(partition, End { offset: end, .. })| {
+                let earliest = look_up(OffsetQuery::Earliest).await?;
+                let log_range = |(partition, End { offset: end, .. })| {
                     (partition, earliest.get(&partition).copied().unwrap_or(Offset::ZERO)..end)
                 };
-                let held = self.ends(partitions).await?.into_iter().map(held).collect_tree();
-                tail::find(self, held, count).await
+                let log_ranges = self.ends(partitions).await?.into_iter().map(log_range).collect_tree();
+                tail::find(self, log_ranges, count).await
             }
             StartAt::Offset(asked) => {
-                let earliest = look(OffsetQuery::Earliest).await?;
+                let earliest = look_up(OffsetQuery::Earliest).await?;
                 let mut starts = BTreeMap::new();
                 for (partition, end) in self.ends(partitions).await? {
                     let first = earliest.get(&partition).copied().unwrap_or(Offset::ZERO);
@@ -310,12 +310,12 @@ pub(super) async fn out_of_range(
     partition: i32,
     asked: Offset,
 ) -> Error {
-    let one = [partition];
+    let partitions = [partition];
     let isolation = Isolation::ReadUncommitted;
-    let earliest = list_offsets(cluster, topic, &one, OffsetQuery::Earliest, isolation).await;
-    let latest = list_offsets(cluster, topic, &one, OffsetQuery::Latest, isolation).await;
-    let value = |found: Result<BTreeMap<i32, Offset>, Error>| {
-        found.ok().and_then(|found| found.get(&partition).copied()).unwrap_or(Offset::NONE)
+    let earliest = list_offsets(cluster, topic, &partitions, OffsetQuery::Earliest, isolation).await;
+    let latest = list_offsets(cluster, topic, &partitions, OffsetQuery::Latest, isolation).await;
+    let value = |result: Result<BTreeMap<i32, Offset>, Error>| {
+        result.ok().and_then(|offsets| offsets.get(&partition).copied()).unwrap_or(Offset::NONE)
     };
     Error::OffsetOutOfRange {
         topic: topic.to_owned(),

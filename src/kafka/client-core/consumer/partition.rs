@@ -11,8 +11,8 @@ pub(super) struct Position {
     /// The id that the topic must have, or `None` to read whichever topic has the name.
     pub(super) topic_id: Option<TopicId>,
     /// Offset of the next record to be handed out.
-    pub(super) handed_out: Offset,
-    /// The leader epoch of the batch before `handed_out`, if one was handed out.
+    pub(super) next_to_deliver: Offset,
+    /// The leader epoch of the batch before `next_to_deliver`, if one was handed out.
     pub(super) leader_epoch: LeaderEpoch,
     /// Offset of the next fetch.
     pub(super) fetch_from: Offset,
@@ -21,34 +21,34 @@ pub(super) struct Position {
     /// The offset at which reading stops.
     pub(super) stop_at: Option<Offset>,
     /// The partition's end, as the last fetch reported it.
-    pub(super) end_known: Option<Offset>,
+    pub(super) known_end: Option<Offset>,
     pub(super) fetching: bool,
     /// When a fetch last brought records.
-    pub(super) served: Option<Instant>,
+    pub(super) last_served_at: Option<Instant>,
     pub(super) failing_since: Option<Instant>,
     /// The last offset that was reported as unreadable.
-    pub(super) reported: Option<Offset>,
+    pub(super) warned_offset: Option<Offset>,
 }
 
 impl Position {
     pub(super) fn new(offset: Offset) -> Self {
         Self {
             topic_id: None,
-            handed_out: offset,
+            next_to_deliver: offset,
             leader_epoch: LeaderEpoch::NONE,
             fetch_from: offset,
             fetched_epoch: LeaderEpoch::NONE,
             stop_at: None,
-            end_known: None,
+            known_end: None,
             fetching: false,
-            served: None,
+            last_served_at: None,
             failing_since: None,
-            reported: None,
+            warned_offset: None,
         }
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.stop_at.is_some_and(|end| self.handed_out >= end)
+        self.stop_at.is_some_and(|end| self.next_to_deliver >= end)
     }
 
     /// Whether all that is wanted was fetched.
@@ -59,7 +59,7 @@ impl Position {
     /// Notes a successful fetch, which ends any run of errors.
     pub(super) fn note_success(&mut self, end: Offset) {
         self.failing_since = None;
-        self.end_known = Some(end);
+        self.known_end = Some(end);
     }
 
     /// Notes that the partition cannot be read now. Fails once that has lasted for `patience_ms`.

@@ -3,6 +3,7 @@
 //! The consumer owns them, because a call of `next` may be dropped before they end: a group member
 //! drops it at every heartbeat.
 
+use super::AssignedPartition;
 use super::{ConsumerOptions, offsets};
 use crate::Error;
 use crate::cluster::Cluster;
@@ -12,14 +13,14 @@ use std::sync::Arc;
 
 /// A pending offset reset of one partition.
 pub(super) struct Reset {
-    pub(super) topic_partition: (Arc<str>, i32),
+    pub(super) topic_partition: AssignedPartition,
     /// The offset that the broker refused.
-    pub(super) refused: Offset,
-    pub(super) lookup: BoxFuture<'static, Result<Outcome, Error>>,
+    pub(super) refused_offset: Offset,
+    pub(super) lookup: BoxFuture<'static, Result<ResetOutcome, Error>>,
 }
 
 /// How reading continues. The error describes the refusal.
-pub(super) enum Outcome {
+pub(super) enum ResetOutcome {
     Retry(Error),
     Seek(Offset, Error),
 }
@@ -28,31 +29,31 @@ impl Reset {
     pub(super) fn new(
         cluster: Arc<Cluster>,
         options: &ConsumerOptions,
-        topic_partition: (Arc<str>, i32),
-        refused: Offset,
+        topic_partition: AssignedPartition,
+        refused_offset: Offset,
     ) -> Self {
-        let lookup = Box::pin(look_up(cluster, options.clone(), topic_partition.clone(), refused));
-        Self { topic_partition, refused, lookup }
+        let lookup = Box::pin(look_up(cluster, options.clone(), topic_partition.clone(), refused_offset));
+        Self { topic_partition, refused_offset, lookup }
     }
 }
 
 async fn look_up(
     cluster: Arc<Cluster>,
     options: ConsumerOptions,
-    (topic, partition): (Arc<str>, i32),
-    refused: Offset,
-) -> Result<Outcome, Error> {
-    let error = offsets::out_of_range(&cluster, &topic, partition, refused).await;
+    (topic, partition): AssignedPartition,
+    refused_offset: Offset,
+) -> Result<ResetOutcome, Error> {
+    let error = offsets::out_of_range(&cluster, &topic, partition, refused_offset).await;
     if let Error::OffsetOutOfRange { earliest, latest, .. } = &error
-        && (*latest == Offset::NONE || (*earliest..=*latest).contains(&refused))
+        && (*latest == Offset::NONE || (*earliest..=*latest).contains(&refused_offset))
     {
         // The offset exists, or may exist: the broker that refused it can be a former leader.
-        return Ok(Outcome::Retry(error));
+        return Ok(ResetOutcome::Retry(error));
     }
     let Some(start) = options.reset else { return Err(error) };
-    let found = offsets::resolve(&cluster, &topic, &[partition], start, options.isolation).await?;
-    Ok(match found.get(&partition) {
-        Some(offset) => Outcome::Seek(*offset, error),
-        None => Outcome::Retry(error),
+    let starts = offsets::resolve(&cluster, &topic, &[partition], start, options.isolation).await?;
+    Ok(match starts.get(&partition) {
+        Some(offset) => ResetOutcome::Seek(*offset, error),
+        None => ResetOutcome::Retry(error),
     })
 }

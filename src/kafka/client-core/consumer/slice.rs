@@ -1,6 +1,6 @@
 //! The committed records in one partition of a response, for callers that send their own fetches.
 
-use super::fetch::{Fetched, fetched};
+use super::fetch::{FetchedBatches, fetched};
 use super::partition::Position;
 use super::{Batch, Isolation, PartitionRequest};
 use crate::Error;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// One partition of a fetch response. Clones share the bytes, and are read independently.
 #[derive(Debug, Clone)]
 pub struct Slice {
-    fetched: Fetched,
+    fetched: FetchedBatches,
     position: Position,
 }
 
@@ -43,7 +43,7 @@ impl Slice {
 
     /// The offset after the last batch that was returned or skipped, and that batch's epoch.
     pub fn position(&self) -> (Offset, LeaderEpoch) {
-        (self.position.handed_out, self.position.leader_epoch)
+        (self.position.next_to_deliver, self.position.leader_epoch)
     }
 
     /// Returns the next batch, skipping markers and aborted batches. An error ends the slice, and

@@ -16,7 +16,7 @@ use std::sync::Arc;
 const FETCH_BYTES: usize = 1024 * 1024;
 const PARTITION_BYTES: usize = 256 * 1024;
 
-/// The search in one partition.
+/// The search for the offset at which one partition's last records begin.
 #[derive(Debug)]
 pub struct Search {
     log_start: Offset,
@@ -37,10 +37,10 @@ pub struct Count {
 }
 
 impl Search {
-    pub fn new(held: Range<Offset>, wanted: i64) -> Self {
-        let log_start = held.start.min(held.end);
-        let start = Offset(held.end.0.saturating_sub(wanted.max(0))).max(log_start);
-        Self { log_start, window: start..held.end, wanted, surplus: 0 }
+    pub fn new(log_range: Range<Offset>, wanted: i64) -> Self {
+        let log_start = log_range.start.min(log_range.end);
+        let start = Offset(log_range.end.0.saturating_sub(wanted.max(0))).max(log_start);
+        Self { log_start, window: start..log_range.end, wanted, surplus: 0 }
     }
 
     /// The result, if no counting is needed: no record is wanted, or all that remain are.
@@ -95,16 +95,16 @@ impl Search {
 /// The offset of the `wanted`th record before the end of each range, or its start if it has fewer.
 pub(super) fn find<'a>(
     lookup: Lookup<'a>,
-    held: BTreeMap<i32, Range<Offset>>,
+    log_ranges: BTreeMap<i32, Range<Offset>>,
     wanted: i64,
 ) -> BoxFuture<'a, Result<BTreeMap<i32, Offset>, Error>> {
-    let mut searches: BTreeMap<i32, Search> = held
+    let mut searches: BTreeMap<i32, Search> = log_ranges
         .into_iter()
-        .map(|(partition, held)| (partition, Search::new(held, wanted)))
+        .map(|(partition, range)| (partition, Search::new(range, wanted)))
         .collect_tree();
     // The future is boxed because it is recursive: a consumer's offset reset can call this.
     Box::pin(async move {
-        let mut found = BTreeMap::new();
+        let mut starts = BTreeMap::new();
         let mut counts = BTreeMap::new();
         loop {
             searches.retain(|partition, search| {
@@ -112,11 +112,11 @@ pub(super) fn find<'a>(
                     Some(count) => search.advance(count),
                     None => search.known(),
                 };
-                found.extend(start.map(|start| (*partition, start)));
+                starts.extend(start.map(|start| (*partition, start)));
                 start.is_none()
             });
             if searches.is_empty() {
-                return Ok(found);
+                return Ok(starts);
             }
             match count(lookup, &searches).await {
                 Ok(read) => counts = read,
@@ -135,8 +135,8 @@ pub(crate) async fn records_in(
     lookup: Lookup<'_>,
     ranges: BTreeMap<i32, Range<Offset>>,
 ) -> Result<i64, Error> {
-    let whole = |(partition, range)| (partition, Search::new(range, i64::MAX));
-    let counts = count(lookup, &ranges.into_iter().map(whole).collect_tree()).await?;
+    let count_all = |(partition, range)| (partition, Search::new(range, i64::MAX));
+    let counts = count(lookup, &ranges.into_iter().map(count_all).collect_tree()).await?;
     Ok(counts.values().map(|count| count.records).sum())
 }
 

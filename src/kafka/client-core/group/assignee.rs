@@ -1,6 +1,6 @@
 //! A group member for callers that fetch and commit by themselves.
 
-use super::{GroupConsumer, GroupOptions, Waiting, found};
+use super::{GroupConsumer, GroupOptions, PollGuard, await_lookup};
 use crate::{Cluster, Error};
 use futures::future::BoxFuture;
 use purlin_base::protocol::Str;
@@ -28,10 +28,12 @@ impl Assignee {
             .map(|membership| (Str::from(membership.member.as_str()), membership.epoch))
     }
 
-    /// Each partition, with the offset at which this member took it on.
+    /// Each partition, with the offset at which this member began to own it.
     pub fn partitions(&self) -> Vec<(Arc<str>, TopicId, i32, Offset)> {
-        let held = self.0.held.iter().filter_map(|(&(id, partition), topic)| {
-            Some((topic.clone(), id, partition, self.0.consumer.position(topic, partition)?.0))
+        let held = self.0.held.iter().filter_map(|(id, topic)| {
+            let partition = id.partition.0;
+            let (offset, _) = self.0.consumer.position(topic, partition)?;
+            Some((topic.clone(), id.topic_id, partition, offset))
         });
         held.collect()
     }
@@ -39,20 +41,20 @@ impl Assignee {
     /// Waits until partitions are assigned or revoked. The future may be dropped and the call
     /// repeated.
     pub fn reassigned(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        let this = &mut self.0;
+        let member = &mut self.0;
         Box::pin(async move {
-            let _waiting = Waiting::begin(&this.shared);
+            let _poll_guard = PollGuard::begin(&member.shared);
             // Each step only adds or only removes partitions, so their count shows any change.
-            let count = this.held.len();
-            while this.held.len() == count {
-                if this.follow()? || this.held.len() != count {
+            let count = member.held.len();
+            while member.held.len() == count {
+                if member.reconcile()? || member.held.len() != count {
                     continue;
                 }
-                let may_begin = !this.shared.lock().member.is_reporting();
+                let may_begin = !member.shared.lock().member.has_heartbeat_in_flight();
                 tokio::select! {
                     biased;
-                    () = this.shared.changed.notified() => {}
-                    starts = found(&mut this.starting), if may_begin => this.begin(starts)?,
+                    () = member.shared.changed.notified() => {}
+                    starts = await_lookup(&mut member.start_lookup), if may_begin => member.start_reading(starts)?,
                 }
             }
             Ok(())

@@ -6,13 +6,13 @@
 //!   owner may have got further, and the coordinator would accept the older offset.
 
 use crate::Error;
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The offset up to which the application has processed a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct ProcessedOffset {
     /// The topic's name.
     pub(super) topic: Arc<str>,
     /// The next offset to be read.
@@ -21,17 +21,17 @@ pub(super) struct Mark {
     pub(super) leader_epoch: LeaderEpoch,
 }
 
-/// Marks by partition.
-pub(super) type Marks = BTreeMap<(TopicId, i32), Mark>;
+/// The processed offset, or mark, of each partition.
+pub(super) type ProcessedOffsets = BTreeMap<PartitionId, ProcessedOffset>;
 
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     /// The committed offsets, as far as this member knows.
-    committed: BTreeMap<(TopicId, i32), Offset>,
+    committed: BTreeMap<PartitionId, Offset>,
     /// The marks that are not committed yet.
-    pending: Marks,
+    pending: ProcessedOffsets,
     /// The marks of the commit in flight that the coordinator has not accepted yet.
-    open: Marks,
+    in_flight: ProcessedOffsets,
     /// Whether a partition of the commit in flight was given up before it was accepted.
     is_partial: bool,
     /// Commits are numbered. These are the highest numbers that were requested, begun and ended.
@@ -45,7 +45,7 @@ pub(super) struct Commits {
 
 impl Commits {
     /// Starts to track a newly assigned partition, with its committed offset.
-    pub(super) fn take_on(&mut self, partition: (TopicId, i32), committed: Option<Offset>) {
+    pub(super) fn track(&mut self, partition: PartitionId, committed: Option<Offset>) {
         self.pending.remove(&partition);
         match committed {
             Some(offset) => self.committed.insert(partition, offset),
@@ -54,7 +54,7 @@ impl Commits {
     }
 
     /// Notes that everything before the mark is processed.
-    pub(super) fn mark(&mut self, partition: (TopicId, i32), mark: Mark) {
+    pub(super) fn mark(&mut self, partition: PartitionId, mark: ProcessedOffset) {
         if self.committed.get(&partition) == Some(&mark.offset) {
             self.pending.remove(&partition);
         } else {
@@ -63,17 +63,17 @@ impl Commits {
     }
 
     /// Whether a partition is marked or committed at exactly `offset`.
-    pub(super) fn is_marked(&self, partition: (TopicId, i32), offset: Offset) -> bool {
+    pub(super) fn is_marked(&self, partition: PartitionId, offset: Offset) -> bool {
         let pending = self.pending.get(&partition).map(|mark| mark.offset);
         pending.or_else(|| self.committed.get(&partition).copied()) == Some(offset)
     }
 
-    /// Forgets partitions that are held no more.
-    pub(super) fn forget(&mut self, partitions: &BTreeSet<(TopicId, i32)>) {
+    /// Forgets partitions that this member no longer owns.
+    pub(super) fn forget(&mut self, partitions: &BTreeSet<PartitionId>) {
         self.pending.retain(|partition, _| !partitions.contains(partition));
         self.committed.retain(|partition, _| !partitions.contains(partition));
-        self.is_partial |= self.open.keys().any(|partition| partitions.contains(partition));
-        self.open.retain(|partition, _| !partitions.contains(partition));
+        self.is_partial |= self.in_flight.keys().any(|partition| partitions.contains(partition));
+        self.in_flight.retain(|partition, _| !partitions.contains(partition));
     }
 
     /// Requests a commit of all marks so far, and returns its number.
@@ -106,14 +106,14 @@ impl Commits {
         }
         self.begun += 1;
         self.next_ms = now_ms + interval_ms.unwrap_or(0);
-        self.open.clone_from(&self.pending);
+        self.in_flight.clone_from(&self.pending);
         self.is_partial = false;
         true
     }
 
     /// The marks of the commit in flight that the coordinator has not accepted yet.
-    pub(super) fn open(&self) -> &Marks {
-        &self.open
+    pub(super) fn in_flight(&self) -> &ProcessedOffsets {
+        &self.in_flight
     }
 
     /// Whether the commit in flight has lost partitions to other members.
@@ -122,8 +122,8 @@ impl Commits {
     }
 
     /// Notes that the coordinator has accepted a partition of the commit in flight.
-    pub(super) fn taken(&mut self, partition: (TopicId, i32)) {
-        let Some(mark) = self.open.remove(&partition) else { return };
+    pub(super) fn on_accepted(&mut self, partition: PartitionId) {
+        let Some(mark) = self.in_flight.remove(&partition) else { return };
         // Further marks may have come meanwhile.
         if self.pending.get(&partition) == Some(&mark) {
             self.pending.remove(&partition);
@@ -134,7 +134,7 @@ impl Commits {
     /// Records the outcome of the commit in flight.
     pub(super) fn end(&mut self, outcome: Result<(), Error>) {
         self.ended = self.begun;
-        self.open.clear();
+        self.in_flight.clear();
         self.outcome = outcome.err();
     }
 }
@@ -142,18 +142,19 @@ impl Commits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use purlin_base::types::{PartitionIndex, TopicId};
 
-    const P: (TopicId, i32) = (TopicId([1; 16]), 0);
+    const P: PartitionId = PartitionId::new(TopicId([1; 16]), PartitionIndex(0));
 
-    fn mark(offset: i64) -> Mark {
-        Mark { topic: Arc::from("t"), offset: Offset(offset), leader_epoch: LeaderEpoch(0) }
+    fn mark(offset: i64) -> ProcessedOffset {
+        ProcessedOffset { topic: Arc::from("t"), offset: Offset(offset), leader_epoch: LeaderEpoch(0) }
     }
 
     #[test]
     fn marks_are_committed_by_interval_and_when_asked_one_commit_at_a_time() {
         let every = Some(5_000);
         let mut commits = Commits::default();
-        commits.take_on(P, Some(Offset(3)));
+        commits.track(P, Some(Offset(3)));
         commits.mark(P, mark(3));
         assert_eq!(commits.due_ms(every), None, "nothing new");
         commits.mark(P, mark(5));
@@ -163,11 +164,11 @@ mod tests {
         commits.mark(P, mark(8));
         let requested = commits.request();
         assert!(!commits.begin(9_000, every), "one is open");
-        commits.taken(P);
+        commits.on_accepted(P);
         commits.end(Ok(()));
         assert_eq!(commits.outcome(requested), None, "that one did not have the newer mark");
         assert!(commits.begin(101, every), "asked for");
-        assert_eq!(commits.open()[&P].offset, Offset(8));
+        assert_eq!(commits.in_flight()[&P].offset, Offset(8));
         commits.end(Err(Error::Closed));
         assert_eq!(commits.outcome(requested), Some(Err(Error::Closed)));
         assert_eq!(commits.due_ms(every), Some(5_101), "it is tried again");
@@ -179,17 +180,17 @@ mod tests {
     /// for whoever has the partition now.
     #[test]
     fn what_was_given_up_leaves_the_commit_that_is_under_way() {
-        const Q: (TopicId, i32) = (TopicId([1; 16]), 1);
+        const Q: PartitionId = PartitionId::new(TopicId([1; 16]), PartitionIndex(1));
         let mut commits = Commits::default();
         commits.mark(P, mark(5));
         commits.mark(Q, mark(6));
         assert!(commits.begin(0, Some(0)));
         commits.forget(&BTreeSet::from([P]));
-        assert_eq!(commits.open().keys().copied().collect::<Vec<_>>(), [Q]);
+        assert_eq!(commits.in_flight().keys().copied().collect::<Vec<_>>(), [Q]);
         assert!(commits.is_partial());
-        commits.take_on(P, Some(Offset(9)));
+        commits.track(P, Some(Offset(9)));
         // The response to what was sent before.
-        commits.taken(P);
+        commits.on_accepted(P);
         assert!(commits.is_marked(P, Offset(9)), "what the others committed");
     }
 }

@@ -4,13 +4,14 @@
 //! waits until it gets those partitions or others commit them, and otherwise reports what is
 //! unread.
 
+use crate::consumer::AssignedPartition;
 use super::GroupOptions;
 use super::offsets::{self, TopicIdPartition};
 use crate::consumer::{Consumer, OffsetQuery, list_offsets};
 use crate::coordinator::Coordinator;
 use crate::error::Unread;
 use crate::{Cluster, Error};
-use purlin_base::types::{Offset, TopicId};
+use purlin_base::types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +23,26 @@ use tokio::time::Instant;
 const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
 
 /// The time between two checks of what the other members have committed.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(super) struct EndTracker {
     /// The end of each partition that has records, and how far the group has read it, as far as
     /// known.
-    open: BTreeMap<(Arc<str>, i32), Reach>,
-    looked: Option<Instant>,
+    partitions: BTreeMap<AssignedPartition, ReadProgress>,
+    last_check: Option<Instant>,
     /// When something was last read.
-    moved: Instant,
+    last_progress: Instant,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Reach {
+struct ReadProgress {
     read: Offset,
     end: Offset,
     topic_id: TopicId,
 }
 
-impl Ending {
+impl EndTracker {
     /// Records the current end of every partition of the subscribed topics.
     pub(super) async fn at_ends_of(
         cluster: &Arc<Cluster>,
@@ -52,7 +53,7 @@ impl Ending {
             return Err(Error::Settings(what.to_owned()));
         }
         let isolation = options.consumer.isolation;
-        let mut open = BTreeMap::new();
+        let mut partitions = BTreeMap::new();
         for name in &options.topics {
             let info = cluster.require_topic(name).await?;
             let all: Vec<i32> = (0..info.partitions.len() as i32).collect();
@@ -62,26 +63,26 @@ impl Ending {
             let topic: Arc<str> = Arc::from(name.as_str());
             for (partition, end) in ends {
                 let read = starts.get(&partition).copied().unwrap_or(Offset::ZERO);
-                let reach = Reach { read, end, topic_id: info.id };
-                open.insert((topic.clone(), partition), reach);
+                let progress = ReadProgress { read, end, topic_id: info.id };
+                partitions.insert((topic.clone(), partition), progress);
             }
         }
-        Ok(Self { open, looked: None, moved: Instant::now() })
+        Ok(Self { partitions, last_check: None, last_progress: Instant::now() })
     }
 
     /// The offset at which to stop in a partition. It is zero for one that was created since.
     pub(super) fn end_of(&self, topic_partition: &TopicIdPartition) -> Option<Offset> {
-        let reach = self.open.get(&(topic_partition.topic.clone(), topic_partition.partition));
-        Some(reach.map_or(Offset::ZERO, |reach| reach.end))
+        let progress = self.partitions.get(&(topic_partition.topic.clone(), topic_partition.partition));
+        Some(progress.map_or(Offset::ZERO, |progress| progress.end))
     }
 
     /// Notes that the group has read a partition up to `offset`.
-    pub(super) fn has_read(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
-        if let Some(reach) = self.open.get_mut(&(topic.clone(), partition))
-            && offset > reach.read
+    pub(super) fn record_read(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
+        if let Some(progress) = self.partitions.get_mut(&(topic.clone(), partition))
+            && offset > progress.read
         {
-            reach.read = offset;
-            self.moved = Instant::now();
+            progress.read = offset;
+            self.last_progress = Instant::now();
         }
     }
 
@@ -89,30 +90,30 @@ impl Ending {
     /// own partitions.
     ///
     /// # Errors
-    /// [`Error::Unread`] when others hold partitions and do not go on.
-    pub(super) async fn is_over(
+    /// [`Error::Unread`] when other members hold partitions and make no progress.
+    pub(super) async fn is_finished(
         &mut self,
         coordinator: &Coordinator,
-        held: &BTreeMap<(TopicId, i32), Arc<str>>,
+        held: &BTreeMap<PartitionId, Arc<str>>,
         consumer: &mut Consumer,
     ) -> Result<bool, Error> {
-        for ((_, partition), topic) in held {
-            if let Some((offset, _)) = consumer.position(topic, *partition) {
-                self.has_read(topic, *partition, offset);
+        for (id, topic) in held {
+            if let Some((offset, _)) = consumer.position(topic, id.partition.0) {
+                self.record_read(topic, id.partition.0, offset);
             }
         }
         if self.unread().next().is_none() {
             return Ok(true);
         }
-        if self.looked.is_some_and(|at| at.elapsed() < LOOK_EVERY) {
+        if self.last_check.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) {
             return Ok(false);
         }
-        self.looked = Some(Instant::now());
+        self.last_check = Some(Instant::now());
         let topic_partitions: Vec<TopicIdPartition> = self
             .unread()
-            .map(|((topic, partition), reach)| TopicIdPartition {
+            .map(|((topic, partition), progress)| TopicIdPartition {
                 topic: topic.clone(),
-                topic_id: reach.topic_id,
+                topic_id: progress.topic_id,
                 partition: *partition,
             })
             .collect();
@@ -120,21 +121,21 @@ impl Ending {
             offsets::fetch(coordinator, None, Some(&topic_partitions)).await?
         {
             if let Ok(Some(committed)) = committed {
-                self.has_read(&topic_partition.topic, topic_partition.partition, committed.offset);
+                self.record_read(&topic_partition.topic, topic_partition.partition, committed.offset);
             }
         }
         if self.unread().next().is_none() {
             return Ok(true);
         }
-        let waited = self.moved.elapsed();
+        let waited = self.last_progress.elapsed();
         if waited < Duration::from_millis(CLIENT_OTHERS_IDLE_MS_MAX) {
             return Ok(false);
         }
-        let partition = |((topic, partition), reach): (&(Arc<str>, i32), &Reach)| Unread {
+        let partition = |((topic, partition), progress): (&AssignedPartition, &ReadProgress)| Unread {
             topic: topic.to_string(),
             partition: *partition,
-            read: reach.read,
-            end: reach.end,
+            read: progress.read,
+            end: progress.end,
         };
         Err(Error::Unread {
             group: coordinator.group.to_string(),
@@ -143,7 +144,7 @@ impl Ending {
         })
     }
 
-    fn unread(&self) -> impl Iterator<Item = (&(Arc<str>, i32), &Reach)> {
-        self.open.iter().filter(|(_, reach)| reach.read < reach.end)
+    fn unread(&self) -> impl Iterator<Item = (&AssignedPartition, &ReadProgress)> {
+        self.partitions.iter().filter(|(_, progress)| progress.read < progress.end)
     }
 }

@@ -4,8 +4,9 @@
 //! Invariants:
 //! - One heartbeat is open at a time. After one whose response is lost, the next sends all fields
 //!   again.
-//! - What the application holds is reported to the coordinator only once it is so: a partition
-//!   counts as given up when [`Member::holds`] leaves it out, never before.
+//! - What the application holds is reported to the coordinator only after the application has
+//! applied it: a partition counts as given up when [`Member::set_held`] leaves it out, never
+//! before.
 //! - A member that was fenced joins again only when its application has dropped all it held.
 //!
 //! The state machine never reads a clock or does I/O.
@@ -17,11 +18,11 @@ use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions of topics by id.
-pub(super) type Assignment = BTreeSet<(TopicId, i32)>;
+pub(super) type Assignment = BTreeSet<PartitionId>;
 
 /// The time between heartbeats, until the coordinator sets its own.
 const INTERVAL_MS_DEFAULT: u64 = 3_000;
@@ -45,8 +46,8 @@ pub(super) struct MemberConfig {
     /// How long the application may go without polling before the member leaves. It is also the
     /// rebalance timeout.
     pub(super) poll_interval_ms_max: u64,
-    /// How long the coordinator may be away before that is an error.
-    pub(super) patience_ms: u64,
+    /// How long the coordinator may be unavailable before that is an error.
+    pub(super) retry_timeout_ms: u64,
 }
 
 /// What the application has to do about its assignment.
@@ -66,10 +67,10 @@ pub(super) enum MemberStatus {
 enum Stage {
     Joining,
     Joined,
-    /// The member is leaving. Unless `for_good`, its application only polled too late, and it joins
+    /// The member is leaving. Unless `is_permanent`, its application only polled too late, and it joins
     /// again.
     Leaving {
-        for_good: bool,
+        is_permanent: bool,
     },
     Left,
     Refused(Error),
@@ -77,10 +78,10 @@ enum Stage {
 
 /// A heartbeat that waits for its response.
 #[derive(Debug)]
-struct Open {
+struct InFlightHeartbeat {
     /// The partitions that it reports as held.
-    reports: Assignment,
-    leaves: bool,
+    reported_partitions: Assignment,
+    is_leave: bool,
 }
 
 #[derive(Debug)]
@@ -97,7 +98,7 @@ pub(super) struct Member {
     lost: bool,
     /// The last `held` that the coordinator accepted. `None` makes the next heartbeat a full one.
     reported: Option<Assignment>,
-    open: Option<Open>,
+    in_flight: Option<InFlightHeartbeat>,
     interval_ms: u64,
     next_ms: u64,
     not_before_ms: u64,
@@ -105,7 +106,7 @@ pub(super) struct Member {
     /// Since when heartbeats fail.
     failing_since_ms: Option<u64>,
     /// Since when the application has not asked for records.
-    silent_since_ms: Option<u64>,
+    busy_since_ms: Option<u64>,
 }
 
 impl Member {
@@ -119,17 +120,17 @@ impl Member {
             held: Assignment::new(),
             lost: false,
             reported: None,
-            open: None,
+            in_flight: None,
             interval_ms: INTERVAL_MS_DEFAULT,
             next_ms: now_ms,
             not_before_ms: now_ms,
             backoff: Backoff::between(RETRY_MS, RETRY_MS_MAX),
             failing_since_ms: None,
-            silent_since_ms: Some(now_ms),
+            busy_since_ms: Some(now_ms),
         }
     }
 
-    /// The member's id and epoch, while it is one.
+    /// The member's id and epoch, while it is in the group.
     pub(super) fn identity(&self) -> Option<(Str, i32)> {
         (self.stage == Stage::Joined).then(|| (self.id.clone(), self.epoch))
     }
@@ -144,75 +145,75 @@ impl Member {
     }
 
     /// Whether the member has left or was refused, and sends no more heartbeats.
-    pub(super) fn is_out(&self) -> bool {
-        matches!(self.stage, Stage::Left | Stage::Refused(_)) && self.open.is_none()
+    pub(super) fn has_stopped(&self) -> bool {
+        matches!(self.stage, Stage::Left | Stage::Refused(_)) && self.in_flight.is_none()
     }
 
     /// Whether a heartbeat is in flight. The coordinator may give away any partition that it does
     /// not list, so the application must not take on new ones meanwhile.
-    pub(super) fn is_reporting(&self) -> bool {
-        self.open.is_some()
+    pub(super) fn has_heartbeat_in_flight(&self) -> bool {
+        self.in_flight.is_some()
     }
 
     /// Sets the partitions that the application holds now.
-    pub(super) fn holds(&mut self, held: Assignment) {
+    pub(super) fn set_held(&mut self, held: Assignment) {
         self.held = held;
     }
 
     /// Notes that the application has dropped all its partitions.
-    pub(super) fn dropped(&mut self) {
+    pub(super) fn on_all_dropped(&mut self) {
         self.held.clear();
         self.lost = false;
     }
 
     /// Notes since when the application has been busy, or with `None` that it waits for records.
-    pub(super) fn silent_since(&mut self, since_ms: Option<u64>) {
-        self.silent_since_ms = since_ms;
+    pub(super) fn set_busy_since(&mut self, since_ms: Option<u64>) {
+        self.busy_since_ms = since_ms;
     }
 
-    /// Leaves for good.
+    /// Leaves the group permanently.
     pub(super) fn leave(&mut self, now_ms: u64) {
         if !matches!(self.stage, Stage::Left | Stage::Refused(_)) {
-            self.stage = Stage::Leaving { for_good: true };
+            self.stage = Stage::Leaving { is_permanent: true };
             self.not_before_ms = now_ms;
         }
     }
 
     /// When [`Self::heartbeat`] should be asked again; none while a response is awaited.
     pub(super) fn due_ms(&self) -> Option<u64> {
-        if self.open.is_some() {
+        if self.in_flight.is_some() {
             return None;
         }
-        let silent = self.silence_ends_ms();
+        let poll_deadline = self.poll_deadline_ms();
         match self.stage {
             Stage::Left | Stage::Refused(_) => None,
             Stage::Leaving { .. } => Some(self.not_before_ms),
             Stage::Joining if self.lost => None,
-            Stage::Joining => Some(self.not_before_ms.min(silent)),
-            Stage::Joined if self.has_news() => Some(self.not_before_ms.min(silent)),
-            Stage::Joined => Some(self.next_ms.max(self.not_before_ms).min(silent)),
+            Stage::Joining => Some(self.not_before_ms.min(poll_deadline)),
+            Stage::Joined if self.has_unreported_assignment() => Some(self.not_before_ms.min(poll_deadline)),
+            Stage::Joined => Some(self.next_ms.max(self.not_before_ms).min(poll_deadline)),
         }
     }
 
-    fn silence_ends_ms(&self) -> u64 {
-        let since = self.silent_since_ms;
+    fn poll_deadline_ms(&self) -> u64 {
+        let since = self.busy_since_ms;
         since.map_or(u64::MAX, |since| since.saturating_add(self.config.poll_interval_ms_max))
     }
 
-    fn has_news(&self) -> bool {
+    fn has_unreported_assignment(&self) -> bool {
         self.reported.as_ref() != Some(&self.held)
     }
 
     /// Returns the heartbeat that is due, if any. The caller must then report its response or
     /// failure.
     pub(super) fn heartbeat(&mut self, now_ms: u64) -> Option<ConsumerGroupHeartbeatRequest> {
-        if matches!(self.stage, Stage::Joining | Stage::Joined) && now_ms >= self.silence_ends_ms()
+        if matches!(self.stage, Stage::Joining | Stage::Joined) && now_ms >= self.poll_deadline_ms()
         {
             // The application has not polled in time, so its partitions go to other members.
             self.lost = true;
-            self.silent_since_ms = None;
+            self.busy_since_ms = None;
             self.stage = match self.stage {
-                Stage::Joined => Stage::Leaving { for_good: false },
+                Stage::Joined => Stage::Leaving { is_permanent: false },
                 _ => Stage::Joining,
             };
         }
@@ -225,18 +226,18 @@ impl Member {
             member_epoch: self.epoch,
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let leaves = matches!(self.stage, Stage::Leaving { .. });
-        if leaves {
+        let is_leave = matches!(self.stage, Stage::Leaving { .. });
+        if is_leave {
             request.member_epoch = EPOCH_LEAVE;
         } else {
             if self.reported.is_none() {
                 self.fill_subscription(&mut request);
             }
-            if self.has_news() {
-                request.topic_partitions = Some(on_wire(&self.held));
+            if self.has_unreported_assignment() {
+                request.topic_partitions = Some(to_wire(&self.held));
             }
         }
-        self.open = Some(Open { reports: self.held.clone(), leaves });
+        self.in_flight = Some(InFlightHeartbeat { reported_partitions: self.held.clone(), is_leave });
         Some(request)
     }
 
@@ -250,20 +251,20 @@ impl Member {
 
     /// Takes the coordinator's response to the open heartbeat.
     pub(super) fn on_response(&mut self, now_ms: u64, response: &ConsumerGroupHeartbeatResponse) {
-        let Some(open) = self.open.take() else { return };
+        let Some(in_flight) = self.in_flight.take() else { return };
         let code = response.error_code;
         let what = format!("joining group '{}'", self.config.group);
         let error = Error::refused(what, code, response.error_message.as_deref());
         match (&self.stage, code) {
             (Stage::Left | Stage::Refused(_), _) => {}
             // The response to a heartbeat from before the leave is ignored.
-            (Stage::Leaving { .. }, _) if !open.leaves => {}
+            (Stage::Leaving { .. }, _) if !in_flight.is_leave => {}
             (_, code) if code.is_retriable() => self.failed(now_ms, error),
-            (Stage::Leaving { for_good: true }, _) => self.stage = Stage::Left,
-            (Stage::Leaving { for_good: false }, _) => self.join_again(),
+            (Stage::Leaving { is_permanent: true }, _) => self.stage = Stage::Left,
+            (Stage::Leaving { is_permanent: false }, _) => self.join_again(),
             // A join creates the group, unless the name belongs to one of another kind.
             (Stage::Joining, ErrorCode::GroupIdNotFound) => self.stage = Stage::Refused(error),
-            (_, ErrorCode::None) => self.accepted(now_ms, open.reports, response),
+            (_, ErrorCode::None) => self.on_accepted(now_ms, in_flight.reported_partitions, response),
             (
                 _,
                 ErrorCode::FencedMemberEpoch
@@ -281,19 +282,19 @@ impl Member {
 
     /// Notes that the open heartbeat got no response of the coordinator.
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
-        self.open = None;
+        self.in_flight = None;
         // The coordinator may not have received it, so the next heartbeat is a full one.
         self.reported = None;
         self.not_before_ms = now_ms + self.backoff.step().as_millis() as u64;
         let since = *self.failing_since_ms.get_or_insert(now_ms);
-        if now_ms >= since.saturating_add(self.config.patience_ms) {
+        if now_ms >= since.saturating_add(self.config.retry_timeout_ms) {
             self.stage = Stage::Refused(error);
         }
     }
 
     /// Notes that the open heartbeat cannot be answered by this cluster at all.
     pub(super) fn refused(&mut self, error: Error) {
-        self.open = None;
+        self.in_flight = None;
         self.stage = Stage::Refused(error);
     }
 
@@ -307,7 +308,7 @@ impl Member {
         self.reported = None;
     }
 
-    fn accepted(
+    fn on_accepted(
         &mut self,
         now_ms: u64,
         reported: Assignment,
@@ -327,17 +328,17 @@ impl Member {
         if let Some(assignment) = &response.assignment {
             let all = assignment.topic_partitions.iter();
             let each = all.flat_map(|topic| {
-                topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
+                topic.partitions.iter().map(|partition| PartitionId::new(topic.topic_id, *partition))
             });
             self.target = Some(each.collect_tree());
         }
     }
 }
 
-fn on_wire(held: &Assignment) -> Vec<AssignedTopicPartitions> {
+fn to_wire(held: &Assignment) -> Vec<AssignedTopicPartitions> {
     let mut topics: BTreeMap<TopicId, Vec<PartitionIndex>> = BTreeMap::new();
-    for (topic, partition) in held {
-        topics.entry(*topic).or_default().push(PartitionIndex(*partition));
+    for id in held {
+        topics.entry(id.topic_id).or_default().push(id.partition);
     }
     let topic = |(topic_id, partitions)| AssignedTopicPartitions {
         topic_id,
@@ -361,18 +362,18 @@ mod tests {
             topics: vec!["t".to_owned()],
             pattern: None,
             poll_interval_ms_max: POLL_MAX,
-            patience_ms: 60_000,
+            retry_timeout_ms: 60_000,
         };
         Member::new(config, Str::from("m"), 0)
     }
 
     fn some(partitions: &[i32]) -> Assignment {
-        partitions.iter().map(|partition| (T, *partition)).collect()
+        partitions.iter().map(|partition| PartitionId::new(T, PartitionIndex(*partition))).collect()
     }
 
     fn response(epoch: i32, partitions: Option<&[i32]>) -> ConsumerGroupHeartbeatResponse {
         let assignment = partitions.map(|partitions| MemberAssignment {
-            topic_partitions: on_wire(&some(partitions)),
+            topic_partitions: to_wire(&some(partitions)),
             ..MemberAssignment::default()
         });
         ConsumerGroupHeartbeatResponse {
@@ -395,7 +396,7 @@ mod tests {
         assert_eq!(member.heartbeat(10_000), None, "one at a time");
         member.on_response(10, &response(1, Some(partitions)));
         assert_eq!(member.status(), MemberStatus::Wanted(some(partitions)));
-        member.silent_since(None);
+        member.set_busy_since(None);
         member
     }
 
@@ -403,11 +404,11 @@ mod tests {
     fn a_member_tells_what_it_holds_once_it_holds_it_and_then_only_that_it_lives() {
         let mut member = joined(&[0, 1]);
         assert_eq!(member.heartbeat(20), None, "nothing to say yet");
-        member.holds(some(&[0, 1]));
+        member.set_held(some(&[0, 1]));
         let reported = member.heartbeat(20).expect("news");
         assert_eq!(
             (reported.member_epoch, reported.topic_partitions),
-            (1, Some(on_wire(&some(&[0, 1]))))
+            (1, Some(to_wire(&some(&[0, 1]))))
         );
         assert_eq!(reported.subscribed_topic_names, None, "said before");
         member.on_response(30, &response(2, None));
@@ -417,19 +418,19 @@ mod tests {
         member.on_response(5_040, &response(3, Some(&[1])));
         assert_eq!(member.status(), MemberStatus::Wanted(some(&[1])));
         assert_eq!(member.heartbeat(5_050), None, "partition 0 is still held");
-        member.holds(some(&[1]));
+        member.set_held(some(&[1]));
         assert!(member.heartbeat(5_050).is_some_and(|one| one.topic_partitions.is_some()));
     }
 
     #[test]
     fn after_a_lost_answer_everything_is_said_again() {
         let mut member = joined(&[0]);
-        member.holds(some(&[0]));
+        member.set_held(some(&[0]));
         assert!(member.heartbeat(20).is_some());
         member.failed(30, Error::Closed);
         assert_eq!(member.heartbeat(30), None, "not at once");
         let again = member.heartbeat(30 + RETRY_MS).expect("soon");
-        assert_eq!((again.member_epoch, again.topic_partitions), (1, Some(on_wire(&some(&[0])))));
+        assert_eq!((again.member_epoch, again.topic_partitions), (1, Some(to_wire(&some(&[0])))));
         assert!(again.rebalance_timeout_ms > 0 && again.subscribed_topic_names.is_some());
         member.on_response(100, &refusal(ErrorCode::NotCoordinator));
         assert_eq!(member.status(), MemberStatus::Wanted(some(&[0])), "it reads on meanwhile");
@@ -445,13 +446,13 @@ mod tests {
     fn who_is_fenced_drops_everything_before_it_joins_again() {
         for code in [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId] {
             let mut member = joined(&[0]);
-            member.holds(some(&[0]));
+            member.set_held(some(&[0]));
             assert!(member.heartbeat(20).is_some());
             member.on_response(30, &refusal(code));
             assert_eq!(member.status(), MemberStatus::Lost);
             assert_eq!(member.identity(), None, "nothing can be committed");
             assert_eq!(member.heartbeat(60_000), None, "not before it was dropped");
-            member.dropped();
+            member.on_all_dropped();
             let join = member.heartbeat(60_000).expect("joins again");
             assert_eq!((join.member_epoch, join.topic_partitions), (0, Some(vec![])));
         }
@@ -460,10 +461,10 @@ mod tests {
     #[test]
     fn who_asks_for_no_records_leaves_and_comes_back_when_it_asks() {
         let mut member = joined(&[0]);
-        member.holds(some(&[0]));
+        member.set_held(some(&[0]));
         assert!(member.heartbeat(20).is_some());
         member.on_response(30, &response(1, None));
-        member.silent_since(Some(40));
+        member.set_busy_since(Some(40));
         let last = 40 + POLL_MAX;
         assert!(member.heartbeat(last - 1).is_some_and(|one| one.member_epoch == 1));
         member.on_response(last - 1, &response(1, None));
@@ -472,7 +473,7 @@ mod tests {
         member.on_response(last, &response(EPOCH_LEAVE, None));
         assert_eq!(member.due_ms(), None, "away until it is asked for");
         assert_eq!(member.status(), MemberStatus::Lost);
-        member.dropped();
+        member.on_all_dropped();
         assert!(member.heartbeat(last + 1).is_some_and(|one| one.member_epoch == EPOCH_JOIN));
     }
 
@@ -485,10 +486,10 @@ mod tests {
         member.on_response(10, &response(1, Some(&[0])));
         assert!(member.heartbeat(10).is_some_and(|one| one.member_epoch == EPOCH_LEAVE));
         member.on_response(20, &refusal(ErrorCode::CoordinatorLoadInProgress));
-        assert!(!member.is_out());
+        assert!(!member.has_stopped());
         assert!(member.heartbeat(200).is_some_and(|one| one.member_epoch == EPOCH_LEAVE));
         member.on_response(210, &refusal(ErrorCode::UnknownMemberId));
-        assert!(member.is_out());
+        assert!(member.has_stopped());
     }
 
     #[test]

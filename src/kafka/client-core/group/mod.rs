@@ -6,8 +6,8 @@
 //! Invariants:
 //! - An offset is committed only once the application has said that it is [`done`](GroupConsumer::done)
 //!   with all before it.
-//! - A partition is given up in this order: nothing more of it is handed out, what is done with is
-//!   committed, the coordinator is told.
+//! - A partition is given up in this order: its records are no longer handed out, the processed
+//! offset is committed, and the coordinator is told.
 //!
 //! No lock is held across an await.
 
@@ -22,21 +22,23 @@ mod tasks;
 pub use assignee::Assignee;
 pub use offsets::{Committed, commit_request, first_error};
 
+use crate::admin::TopicPartition;
+use crate::consumer::AssignedPartition;
 use super::cluster::Cluster;
 use super::consumer::{Batch, Consumer, ConsumerOptions};
 use super::{Error, GroupOffsets, StartAt};
 use crate::coordinator::Coordinator;
 use crate::limits;
-use commits::Mark;
-use ending::Ending;
+use commits::ProcessedOffset;
+use ending::EndTracker;
 use futures::future::BoxFuture;
 use member::{Assignment, Member, MemberConfig, MemberStatus};
 use purlin_base::env::shutdown::{self, Trigger};
 use purlin_base::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
-use start::{Extent, Manner, Start};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use start::{PartitionCounts, StartPolicy, StartOffset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +108,7 @@ pub struct Membership {
     /// Its epoch.
     pub epoch: i32,
     /// The next offset to be handed out of each partition, by topic and number.
-    pub positions: BTreeMap<(String, i32), Offset>,
+    pub positions: BTreeMap<TopicPartition, Offset>,
 }
 
 /// A member of a group. If it is dropped without [`Self::close`], it keeps its partitions until its
@@ -117,21 +119,22 @@ pub struct GroupConsumer {
     consumer: Consumer,
     shared: Arc<Shared>,
     /// The partitions that this member holds, with their topics' names.
-    held: BTreeMap<(TopicId, i32), Arc<str>>,
+    held: BTreeMap<PartitionId, Arc<str>>,
     /// The number of a commit, and the partitions that are released once it has ended.
-    going: Option<(u64, Assignment)>,
+    revocation: Option<(u64, Assignment)>,
     /// Whether the application was told that partitions are about to be revoked.
-    warned: bool,
+    has_announced_revocation: bool,
     /// The running look-up of the start offsets of newly assigned partitions.
-    starting: Option<Starting>,
+    start_lookup: Option<StartLookup>,
     /// Since when that look-up has been failing.
-    troubled_since: Option<Instant>,
+    lookup_failing_since: Option<Instant>,
     /// The first offset handed out since [`Self::done`], by partition.
-    in_progress: BTreeMap<(Arc<str>, i32), Offset>,
+    in_progress: BTreeMap<AssignedPartition, Offset>,
     /// Whether a partition in `in_progress` was given up, so that its records will be read again.
     has_lost_progress: bool,
-    ending: Option<Ending>,
-    extent: Extent,
+    /// Tracks the group's progress if `exit_at_end` is set.
+    ending: Option<EndTracker>,
+    partition_counts: PartitionCounts,
     /// Dropping it ends the tasks.
     _stop: Trigger,
 }
@@ -145,30 +148,30 @@ impl std::fmt::Debug for GroupConsumer {
     }
 }
 
-type Starting = BoxFuture<'static, Result<Vec<Start>, Error>>;
+type StartLookup = BoxFuture<'static, Result<Vec<StartOffset>, Error>>;
 
-/// Waits for the result of `starting`, or forever if no look-up runs.
-async fn found(starting: &mut Option<Starting>) -> Result<Vec<Start>, Error> {
-    let Some(looking) = starting else { return std::future::pending().await };
-    let found = looking.await;
-    *starting = None;
-    found
+/// Waits for the result of `start_lookup`, or forever if no look-up runs.
+async fn await_lookup(start_lookup: &mut Option<StartLookup>) -> Result<Vec<StartOffset>, Error> {
+    let Some(lookup) = start_lookup else { return std::future::pending().await };
+    let starts = lookup.await;
+    *start_lookup = None;
+    starts
 }
 
 /// Tells the tasks that the application waits for records, and on drop that it is busy.
-struct Waiting(Arc<Shared>);
+struct PollGuard(Arc<Shared>);
 
-impl Waiting {
+impl PollGuard {
     fn begin(shared: &Arc<Shared>) -> Self {
-        shared.lock().member.silent_since(None);
+        shared.lock().member.set_busy_since(None);
         Self(shared.clone())
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PollGuard {
     fn drop(&mut self) {
         let now_ms = self.0.now_ms();
-        self.0.lock().member.silent_since(Some(now_ms));
+        self.0.lock().member.set_busy_since(Some(now_ms));
     }
 }
 
@@ -188,17 +191,17 @@ impl GroupConsumer {
     /// [`Error::Refused`] by the group, [`Error::Unread`] when others hold the rest, and those of
     /// [`Consumer::next`].
     pub async fn next(&mut self) -> Result<Next, Error> {
-        let _waiting = Waiting::begin(&self.shared);
+        let _poll_guard = PollGuard::begin(&self.shared);
         loop {
-            if self.follow()? {
+            if self.reconcile()? {
                 return Ok(Next::Revoking);
             }
-            let reads = self.consumer.is_reading();
-            let may_begin = !self.shared.lock().member.is_reporting();
-            if !reads && self.is_settled() {
+            let is_reading = self.consumer.is_reading();
+            let may_begin = !self.shared.lock().member.has_heartbeat_in_flight();
+            if !is_reading && self.is_reconciled() {
                 let held = &self.held;
                 if let Some(ending) = &mut self.ending
-                    && ending.is_over(&self.coordinator, held, &mut self.consumer).await?
+                    && ending.is_finished(&self.coordinator, held, &mut self.consumer).await?
                 {
                     return Ok(Next::End);
                 }
@@ -206,14 +209,14 @@ impl GroupConsumer {
             tokio::select! {
                 biased;
                 () = self.shared.changed.notified() => {}
-                starts = found(&mut self.starting), if may_begin => self.begin(starts)?,
-                batch = self.consumer.next(), if reads => {
+                starts = await_lookup(&mut self.start_lookup), if may_begin => self.start_reading(starts)?,
+                batch = self.consumer.next(), if is_reading => {
                     if let Some(batch) = batch? {
                         self.in_progress.entry(batch.place()).or_insert(batch.from());
                         return Ok(Next::Records(batch));
                     }
                 }
-                () = tokio::time::sleep(ending::LOOK_EVERY), if self.ending.is_some() && !reads => {}
+                () = tokio::time::sleep(ending::CHECK_INTERVAL), if self.ending.is_some() && !is_reading => {}
             }
         }
     }
@@ -274,9 +277,9 @@ impl GroupConsumer {
         }
         let (member, epoch) = state.member.identity()?;
         drop(state);
-        let position = |((_, partition), topic): (&(TopicId, i32), &Arc<str>)| {
-            let (offset, _) = self.consumer.position(topic, *partition)?;
-            Some(((topic.to_string(), *partition), offset))
+        let position = |(id, topic): (&PartitionId, &Arc<str>)| {
+            let (offset, _) = self.consumer.position(topic, id.partition.0)?;
+            Some(((topic.to_string(), id.partition.0), offset))
         };
         let positions = self.held.iter().filter_map(position).collect_tree();
         Some(Membership { member: member.to_string(), epoch, positions })
@@ -287,14 +290,14 @@ impl GroupConsumer {
         self.consumer.seek(topic, partition, offset);
     }
 
-    /// Commits all processed offsets, and waits until the coordinator has it.
+    /// Commits all processed offsets, and waits until the coordinator has stored them.
     ///
     /// # Errors
     /// [`Error::Refused`] when the partitions belong to others by now, and those of reaching the
     /// coordinator, after `request_timeout_ms`.
     pub async fn commit(&mut self) -> Result<(), Error> {
         let number = self.shared.lock().commits.request();
-        self.shared.commits_woken.notify_one();
+        self.shared.wake_commits.notify_one();
         loop {
             if let Some(outcome) = self.shared.lock().commits.outcome(number) {
                 return outcome;
@@ -324,9 +327,9 @@ impl GroupConsumer {
         };
         let now_ms = self.shared.now_ms();
         self.shared.lock().member.leave(now_ms);
-        self.shared.member_woken.notify_one();
+        self.shared.wake_heartbeats.notify_one();
         let leaving = async {
-            while !self.shared.lock().member.is_out() {
+            while !self.shared.lock().member.has_stopped() {
                 self.shared.changed.notified().await;
             }
         };
@@ -340,9 +343,9 @@ impl GroupConsumer {
     }
 
     /// Whether this member holds exactly its target assignment, with no change under way.
-    fn is_settled(&self) -> bool {
-        self.going.is_none()
-            && self.starting.is_none()
+    fn is_reconciled(&self) -> bool {
+        self.revocation.is_none()
+            && self.start_lookup.is_none()
             && match self.shared.lock().member.status() {
                 MemberStatus::Wanted(wanted) => wanted.iter().eq(self.held.keys()),
                 _ => false,
@@ -351,7 +354,7 @@ impl GroupConsumer {
 
     /// Moves towards the target assignment, as far as that needs no waiting. Returns whether the
     /// application must first be told that partitions are being revoked.
-    fn follow(&mut self) -> Result<bool, Error> {
+    fn reconcile(&mut self) -> Result<bool, Error> {
         let status = self.shared.lock().member.status();
         let wanted = match status {
             MemberStatus::Refused(error) => return Err(error),
@@ -362,32 +365,32 @@ impl GroupConsumer {
             }
             MemberStatus::Wanted(wanted) => wanted,
         };
-        self.finish_going();
-        let leaving: Assignment =
+        self.finish_revocation();
+        let revoked: Assignment =
             self.held.keys().filter(|held| !wanted.contains(held)).copied().collect_tree();
-        if leaving.is_empty() {
-            self.warned = false;
-        } else if self.going.is_none() {
-            if !self.warned && leaving.iter().any(|partition| self.is_unfinished(*partition)) {
-                self.warned = true;
+        if revoked.is_empty() {
+            self.has_announced_revocation = false;
+        } else if self.revocation.is_none() {
+            if !self.has_announced_revocation && revoked.iter().any(|partition| self.is_unfinished(*partition)) {
+                self.has_announced_revocation = true;
                 return Ok(true);
             }
-            self.let_go(leaving);
+            self.begin_revocation(revoked);
         }
-        let coming: Assignment =
+        let added: Assignment =
             wanted.iter().filter(|wanted| !self.held.contains_key(wanted)).copied().collect_tree();
-        if self.starting.is_none() && !coming.is_empty() {
-            self.look_up(coming);
+        if self.start_lookup.is_none() && !added.is_empty() {
+            self.begin_start_lookup(added);
         }
         Ok(false)
     }
 
     /// Whether records of a partition were handed out that the application is not done with.
-    fn is_unfinished(&self, partition: (TopicId, i32)) -> bool {
-        let Some(topic) = self.held.get(&partition) else { return false };
-        let position = self.consumer.position(topic, partition.1);
+    fn is_unfinished(&self, id: PartitionId) -> bool {
+        let Some(topic) = self.held.get(&id) else { return false };
+        let position = self.consumer.position(topic, id.partition.0);
         let state = self.shared.lock();
-        position.is_some_and(|(offset, _)| !state.commits.is_marked(partition, offset))
+        position.is_some_and(|(offset, _)| !state.commits.is_marked(id, offset))
     }
 
     /// Drops all partitions without a commit, because other members own them by now.
@@ -395,87 +398,87 @@ impl GroupConsumer {
         let all: Assignment = self.held.keys().copied().collect_tree();
         self.stop_reading(&all);
         self.held.clear();
-        (self.going, self.starting, self.warned) = (None, None, false);
+        (self.revocation, self.start_lookup, self.has_announced_revocation) = (None, None, false);
         let mut state = self.shared.lock();
         state.commits.forget(&all);
-        state.member.dropped();
+        state.member.on_all_dropped();
         drop(state);
-        self.shared.member_woken.notify_one();
+        self.shared.wake_heartbeats.notify_one();
     }
 
     fn stop_reading(&mut self, partitions: &Assignment) {
-        for partition in partitions {
-            let Some(topic) = self.held.get(partition) else { continue };
+        for id in partitions {
+            let Some(topic) = self.held.get(id) else { continue };
             if let (Some(ending), Some((offset, _))) =
-                (&mut self.ending, self.consumer.position(topic, partition.1))
+                (&mut self.ending, self.consumer.position(topic, id.partition.0))
             {
-                ending.has_read(topic, partition.1, offset);
+                ending.record_read(topic, id.partition.0, offset);
             }
             self.has_lost_progress |=
-                self.in_progress.remove(&(topic.clone(), partition.1)).is_some();
-            self.consumer.unassign(topic, partition.1);
+                self.in_progress.remove(&(topic.clone(), id.partition.0)).is_some();
+            self.consumer.unassign(topic, id.partition.0);
         }
     }
 
     /// Begins to give partitions up. They are released once their processed offsets are committed.
-    fn let_go(&mut self, leaving: Assignment) {
-        self.stop_reading(&leaving);
-        self.warned = false;
+    fn begin_revocation(&mut self, revoked: Assignment) {
+        self.stop_reading(&revoked);
+        self.has_announced_revocation = false;
         let number = match self.options.commit_interval_ms {
             Some(_) => self.shared.lock().commits.request(),
             None => 0,
         };
-        self.shared.commits_woken.notify_one();
-        self.going = Some((number, leaving));
-        self.finish_going();
+        self.shared.wake_commits.notify_one();
+        self.revocation = Some((number, revoked));
+        self.finish_revocation();
     }
 
     /// Tells the coordinator of partitions that are given up, if their commit has ended.
-    fn finish_going(&mut self) {
-        let Some((number, gone)) = self.going.take() else { return };
+    fn finish_revocation(&mut self) {
+        let Some((number, revoked)) = self.revocation.take() else { return };
         let Some(outcome) = self.shared.lock().commits.outcome(number) else {
-            self.going = Some((number, gone));
+            self.revocation = Some((number, revoked));
             return;
         };
         if let (Err(error), 1..) = (outcome, number) {
             purlin_base::warn!("{error}; whoever gets the partitions reads some records again");
         }
-        self.held.retain(|partition, _| !gone.contains(partition));
-        self.shared.lock().commits.forget(&gone);
+        self.held.retain(|partition, _| !revoked.contains(partition));
+        self.shared.lock().commits.forget(&revoked);
         self.report_held();
     }
 
     fn report_held(&self) {
-        self.shared.lock().member.holds(self.held.keys().copied().collect_tree());
-        self.shared.member_woken.notify_one();
+        self.shared.lock().member.set_held(self.held.keys().copied().collect_tree());
+        self.shared.wake_heartbeats.notify_one();
     }
 
     /// Starts the look-up of the start offsets of newly assigned partitions.
-    fn look_up(&mut self, coming: Assignment) {
+    fn begin_start_lookup(&mut self, added: Assignment) {
         let Some(identity) = self.shared.lock().member.identity() else { return };
-        let manner = Manner {
+        let policy = StartPolicy {
             reset: self.options.consumer.reset,
-            extent: self.extent.clone(),
+            partition_counts: self.partition_counts.clone(),
             isolation: self.options.consumer.isolation,
             topics: self.options.pattern.is_none().then(|| self.options.topics.clone()),
         };
         let coordinator = self.coordinator.clone();
-        let troubled = self.troubled_since.is_some();
-        self.starting = Some(Box::pin(async move {
-            if troubled {
+        let is_retry = self.lookup_failing_since.is_some();
+        self.start_lookup = Some(Box::pin(async move {
+            if is_retry {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            start::find(coordinator, identity, coming, manner).await
+            start::find(coordinator, identity, added, policy).await
         }));
     }
 
-    /// Begins to read partitions, those that are still wanted.
-    fn begin(&mut self, starts: Result<Vec<Start>, Error>) -> Result<(), Error> {
+    /// Begins to read those of the looked-up partitions that are still assigned to this member.
+    fn start_reading(&mut self, starts: Result<Vec<StartOffset>, Error>) -> Result<(), Error> {
         let mut starts = match starts {
             Ok(starts) if !starts.is_empty() => starts,
-            Err(error) if !start::is_passing(&error) => return Err(error),
+            Err(error) if !start::is_retriable(&error) => return Err(error),
             other => {
-                let since = *self.troubled_since.get_or_insert_with(Instant::now);
+                let since = *self.lookup_failing_since.get_or_insert_with(Instant::now);
                 let timeout = Duration::from_millis(self.options.consumer.patience_ms);
                 return match other {
                     Err(error) if since.elapsed() >= timeout => Err(error),
@@ -483,25 +486,25 @@ impl GroupConsumer {
                 };
             }
         };
-        self.troubled_since = None;
+        self.lookup_failing_since = None;
         let mut state = self.shared.lock();
         let MemberStatus::Wanted(wanted) = state.member.status() else { return Ok(()) };
-        if state.member.is_reporting() {
+        if state.member.has_heartbeat_in_flight() {
             drop(state);
-            self.starting = Some(Box::pin(std::future::ready(Ok(starts))));
+            self.start_lookup = Some(Box::pin(std::future::ready(Ok(starts))));
             return Ok(());
         }
         let partition =
-            |start: &Start| (start.topic_partition.topic_id, start.topic_partition.partition);
+            |start: &StartOffset| start.topic_partition.id();
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
         // The partitions are reported first, so that a heartbeat in between cannot leave them out.
         let new = starts.iter().map(partition);
-        state.member.holds(self.held.keys().copied().chain(new).collect_tree());
+        state.member.set_held(self.held.keys().copied().chain(new).collect_tree());
         drop(state);
-        for Start { topic_partition, offset, committed } in starts {
-            let partition = (topic_partition.topic_id, topic_partition.partition);
+        for StartOffset { topic_partition, offset, committed } in starts {
+            let partition = topic_partition.id();
             self.consumer.assign_at(
                 &topic_partition.topic,
                 topic_partition.topic_id,
@@ -514,20 +517,20 @@ impl GroupConsumer {
                 self.consumer.stop_at(&topic_partition.topic, topic_partition.partition, end);
             }
             let mut state = self.shared.lock();
-            state.commits.take_on(partition, committed.then_some(offset));
+            state.commits.track(partition, committed.then_some(offset));
             if !committed && self.options.commit_interval_ms.is_some() {
                 // The start is committed, so that the next owner does not begin at a later end.
                 let leader_epoch = LeaderEpoch::NONE;
                 state.commits.mark(
                     partition,
-                    Mark { topic: topic_partition.topic.clone(), offset, leader_epoch },
+                    ProcessedOffset { topic: topic_partition.topic.clone(), offset, leader_epoch },
                 );
             }
             drop(state);
             self.held.insert(partition, topic_partition.topic);
         }
-        self.shared.member_woken.notify_one();
-        self.shared.commits_woken.notify_one();
+        self.shared.wake_heartbeats.notify_one();
+        self.shared.wake_commits.notify_one();
         Ok(())
     }
 }
@@ -548,18 +551,18 @@ impl GroupConsumer {
             let what = "a group consumer needs the name of its group, and topics or a pattern";
             return Err(Error::Settings(what.to_owned()));
         }
-        let mut extent = BTreeMap::new();
+        let mut partition_counts = BTreeMap::new();
         if options.pattern.is_some() {
             cluster.refresh(None).await?;
             let all = cluster.snapshot();
-            extent.extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
+            partition_counts.extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
         }
         for topic in &options.topics {
             let info = cluster.require_topic(topic).await?;
-            extent.insert(info.id, info.partitions.len());
+            partition_counts.insert(info.id, info.partitions.len());
         }
         let ending = match options.exit_at_end {
-            true => Some(Ending::at_ends_of(&cluster, &options).await?),
+            true => Some(EndTracker::at_ends_of(&cluster, &options).await?),
             false => None,
         };
         let config = MemberConfig {
@@ -567,7 +570,7 @@ impl GroupConsumer {
             topics: options.topics.clone(),
             pattern: options.pattern.clone(),
             poll_interval_ms_max: options.poll_interval_ms_max,
-            patience_ms: options.consumer.patience_ms,
+            retry_timeout_ms: options.consumer.patience_ms,
         };
         let id = Str::from(member_id);
         let shared = Arc::new(Shared::new(Member::new(config, id, 0), options.commit_interval_ms));
@@ -584,40 +587,40 @@ impl GroupConsumer {
             coordinator,
             shared,
             held: BTreeMap::new(),
-            going: None,
-            warned: false,
-            starting: None,
-            troubled_since: None,
+            revocation: None,
+            has_announced_revocation: false,
+            start_lookup: None,
+            lookup_failing_since: None,
             in_progress: BTreeMap::new(),
             has_lost_progress: false,
             ending,
-            extent: Arc::new(extent),
+            partition_counts: Arc::new(partition_counts),
             options,
             _stop: stop,
         })
     }
 
     /// As [`Self::done`], but in some partitions only below the offset of an unfinished record.
-    pub fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
+    pub fn done_except(&mut self, unfinished: &BTreeMap<AssignedPartition, Offset>) {
         self.in_progress.clone_from(unfinished);
         self.has_lost_progress = false;
         let mut state = self.shared.lock();
-        for (partition, topic) in &self.held {
-            if let Some((offset, leader_epoch)) = self.consumer.position(topic, partition.1) {
-                let offset = *unfinished.get(&(topic.clone(), partition.1)).unwrap_or(&offset);
-                let mark = Mark { topic: topic.clone(), offset, leader_epoch };
-                state.commits.mark(*partition, mark);
+        for (id, topic) in &self.held {
+            if let Some((offset, leader_epoch)) = self.consumer.position(topic, id.partition.0) {
+                let offset = *unfinished.get(&(topic.clone(), id.partition.0)).unwrap_or(&offset);
+                let mark = ProcessedOffset { topic: topic.clone(), offset, leader_epoch };
+                state.commits.mark(*id, mark);
             }
         }
         drop(state);
-        self.shared.commits_woken.notify_one();
+        self.shared.wake_commits.notify_one();
     }
 
     /// Follows the group as [`Self::next`] does, for an application that can take no records now.
     /// Returns true in place of [`Next::Revoking`].
     pub fn idle(&mut self) -> Result<bool, Error> {
-        let _waiting = Waiting::begin(&self.shared);
-        self.follow()
+        let _poll_guard = PollGuard::begin(&self.shared);
+        self.reconcile()
     }
 
     /// Whether a partition with unfinished records was given up.

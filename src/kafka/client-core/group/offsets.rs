@@ -7,7 +7,7 @@ use purlin_base::protocol::messages::offset_commit::{
 };
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,12 @@ pub(crate) struct TopicIdPartition {
     pub(crate) partition: i32,
 }
 
+impl TopicIdPartition {
+    pub(super) fn id(&self) -> PartitionId {
+        PartitionId::new(self.topic_id, PartitionIndex(self.partition))
+    }
+}
+
 /// A group's committed offset in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
@@ -41,15 +47,15 @@ pub struct Committed {
 }
 
 /// A partition with its committed offset, `None` if it has none, or the error code.
-pub(crate) type Found = (TopicIdPartition, Result<Option<Committed>, ErrorCode>);
+pub(crate) type FetchedOffset = (TopicIdPartition, Result<Option<Committed>, ErrorCode>);
 
-/// Reads committed offsets: of these partitions, or of all that have any. `member` is who asks, if it
-/// is one of the group.
+/// Reads committed offsets: of these partitions, or of all that have any. `member` identifies the
+/// caller if it is a member of the group.
 pub(crate) async fn fetch(
     coordinator: &Coordinator,
     member: Option<Identity>,
     topic_partitions: Option<&[TopicIdPartition]>,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FetchedOffset>, Error> {
     // A member that started before a pending offset would process records twice. Observers need
     // not wait for transactions.
     let require_stable = member.is_some();
@@ -62,9 +68,9 @@ pub(crate) async fn fetch_as(
     member: Option<Identity>,
     topic_partitions: Option<&[TopicIdPartition]>,
     require_stable: bool,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FetchedOffset>, Error> {
     let by_id = topic_partitions
-        .is_some_and(|topic_partitions| topic_partitions.iter().all(|one| !one.topic_id.is_zero()));
+        .is_some_and(|topic_partitions| topic_partitions.iter().all(|requested| !requested.topic_id.is_zero()));
     let mut request = requests::offset_fetch(&[&coordinator.group]);
     request.require_stable = require_stable;
     let group = &mut request.groups[0];
@@ -74,12 +80,12 @@ pub(crate) async fn fetch_as(
     }
     let versions = if by_id { FETCH } else { FETCH_BY_NAME };
     let what = "reading the offsets";
-    let response = coordinator.call(what, &request, versions, code_of_fetch).await?;
-    coordinator.check(what, code_of_fetch(&response))?;
-    let mut found = Vec::new();
+    let response = coordinator.call(what, &request, versions, fetch_error_code).await?;
+    coordinator.check(what, fetch_error_code(&response))?;
+    let mut fetched = Vec::new();
     for topic in response.groups.into_iter().flat_map(|group| group.topics) {
-        for one in topic.partitions {
-            let partition = one.partition_index.0;
+        for row in topic.partitions {
+            let partition = row.partition_index.0;
             let requested = topic_partitions.unwrap_or_default().iter().find(|topic_partition| {
                 topic_partition.partition == partition
                     && is_topic(topic_partition, &topic.name, topic.topic_id)
@@ -94,18 +100,18 @@ pub(crate) async fn fetch_as(
                     TopicIdPartition { topic, topic_id, partition }
                 }
             };
-            let committed = (one.committed_offset >= Offset::ZERO).then(|| Committed {
-                offset: one.committed_offset,
-                leader_epoch: one.committed_leader_epoch,
-                metadata: one.metadata.filter(|text| !text.is_empty()).map(|text| text.to_string()),
+            let committed = (row.committed_offset >= Offset::ZERO).then(|| Committed {
+                offset: row.committed_offset,
+                leader_epoch: row.committed_leader_epoch,
+                metadata: row.metadata.filter(|text| !text.is_empty()).map(|text| text.to_string()),
             });
-            found.push((
+            fetched.push((
                 topic_partition,
-                if one.error_code.is_ok() { Ok(committed) } else { Err(one.error_code) },
+                if row.error_code.is_ok() { Ok(committed) } else { Err(row.error_code) },
             ));
         }
     }
-    Ok(found)
+    Ok(fetched)
 }
 
 /// Every committed offset of the group, with what its coordinator adds about the position.
@@ -114,18 +120,18 @@ pub(crate) async fn fetch_details(
 ) -> Result<Vec<requests::CommittedPosition>, Error> {
     let request = requests::positions(&[&coordinator.group]);
     let what = "reading the offsets";
-    let response = coordinator.call(what, &request, FETCH_BY_NAME, code_of_fetch).await?;
-    coordinator.check(what, code_of_fetch(&response))?;
+    let response = coordinator.call(what, &request, FETCH_BY_NAME, fetch_error_code).await?;
+    coordinator.check(what, fetch_error_code(&response))?;
     Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
 }
 
 /// The group's own error, or that of a partition whose offset is held back for a moment.
-fn code_of_fetch(response: &OffsetFetchResponse) -> ErrorCode {
+fn fetch_error_code(response: &OffsetFetchResponse) -> ErrorCode {
     let Some(group) = response.groups.first() else { return ErrorCode::UnknownServerError };
     let partitions = || group.topics.iter().flat_map(|topic| &topic.partitions);
     match group.error_code {
         ErrorCode::None
-            if partitions().any(|one| one.error_code == ErrorCode::UnstableOffsetCommit) =>
+            if partitions().any(|row| row.error_code == ErrorCode::UnstableOffsetCommit) =>
         {
             ErrorCode::UnstableOffsetCommit
         }
@@ -212,13 +218,13 @@ pub(crate) async fn commit(
         coordinator.send_request(&request, 2..=version_max, timeout, first_error).await?;
     let mut codes = Vec::new();
     for topic in &response.topics {
-        for one in &topic.partitions {
-            let said_of = |(topic_partition, _, _): &&(TopicIdPartition, Offset, LeaderEpoch)| {
-                topic_partition.partition == one.partition_index.0
+        for row in &topic.partitions {
+            let matches_row = |(topic_partition, _, _): &&(TopicIdPartition, Offset, LeaderEpoch)| {
+                topic_partition.partition == row.partition_index.0
                     && is_topic(topic_partition, &topic.name, topic.topic_id)
             };
-            if let Some((topic_partition, _, _)) = offsets.iter().find(said_of) {
-                codes.push((topic_partition.clone(), one.error_code));
+            if let Some((topic_partition, _, _)) = offsets.iter().find(matches_row) {
+                codes.push((topic_partition.clone(), row.error_code));
             }
         }
     }

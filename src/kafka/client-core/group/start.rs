@@ -8,13 +8,13 @@ use crate::reader::is_transient;
 use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{Offset, TopicId};
+use purlin_base::types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A partition, with the offset to begin at.
 #[derive(Debug, Clone)]
-pub(super) struct Start {
+pub(super) struct StartOffset {
     pub(super) topic_partition: TopicIdPartition,
     pub(super) offset: Offset,
     /// Whether the group had committed it.
@@ -23,10 +23,10 @@ pub(super) struct Start {
 
 /// How to begin where nothing was committed, and what may be read.
 #[derive(Debug, Clone)]
-pub(super) struct Manner {
+pub(super) struct StartPolicy {
     pub(super) reset: Option<StartAt>,
     /// The partition counts when the member joined.
-    pub(super) extent: Extent,
+    pub(super) partition_counts: PartitionCounts,
     pub(super) isolation: Isolation,
     /// The topics that the member knows by name; none when it has a pattern.
     pub(super) topics: Option<Vec<String>>,
@@ -36,73 +36,73 @@ pub(super) struct Manner {
 ///
 /// A partition that was created later is read from its start, even with `StartAt::Latest`. Its end
 /// would skip the records written before the group learned of it.
-pub(super) type Extent = Arc<BTreeMap<TopicId, usize>>;
+pub(super) type PartitionCounts = Arc<BTreeMap<TopicId, usize>>;
 
-/// Where to begin in a partition that nothing was committed of.
-fn reset_of(topic_partition: &TopicIdPartition, reset: StartAt, extent: &Extent) -> StartAt {
-    let count = extent.get(&topic_partition.topic_id).copied().unwrap_or(0);
-    let is_younger =
+/// Where to begin in a partition without a committed offset.
+fn effective_reset(topic_partition: &TopicIdPartition, reset: StartAt, partition_counts: &PartitionCounts) -> StartAt {
+    let count = partition_counts.get(&topic_partition.topic_id).copied().unwrap_or(0);
+    let is_new =
         usize::try_from(topic_partition.partition).is_ok_and(|partition| partition >= count);
     match reset {
-        StartAt::Latest | StartAt::Tail(_) if is_younger => StartAt::Earliest,
+        StartAt::Latest | StartAt::Tail(_) if is_new => StartAt::Earliest,
         reset => reset,
     }
 }
 
-/// Finds out where to begin in partitions: where the group has committed, or else as `manner` says.
-/// Leaves out what cannot be told yet: topics that the metadata does not show so far.
+/// Finds out where to begin in partitions: where the group has committed, or else as `policy` says.
+/// Leaves out topics that are not in the metadata yet.
 pub(super) async fn find(
     coordinator: Arc<Coordinator>,
     member: Identity,
     partitions: Assignment,
-    manner: Manner,
-) -> Result<Vec<Start>, Error> {
+    policy: StartPolicy,
+) -> Result<Vec<StartOffset>, Error> {
     let cluster = &coordinator.cluster;
-    let topic_partitions = topic_partitions(cluster, &partitions, manner.topics.as_deref()).await?;
+    let topic_partitions = topic_partitions(cluster, &partitions, policy.topics.as_deref()).await?;
     if topic_partitions.is_empty() {
         return Ok(Vec::new());
     }
-    let found = offsets::fetch(&coordinator, Some(member), Some(&topic_partitions)).await?;
+    let fetched = offsets::fetch(&coordinator, Some(member), Some(&topic_partitions)).await?;
     let mut starts = Vec::new();
-    let mut fresh: Vec<TopicIdPartition> = Vec::new();
-    for (topic_partition, committed) in found {
+    let mut uncommitted: Vec<TopicIdPartition> = Vec::new();
+    for (topic_partition, committed) in fetched {
         match committed {
             Ok(Some(committed)) => {
-                starts.push(Start { topic_partition, offset: committed.offset, committed: true });
+                starts.push(StartOffset { topic_partition, offset: committed.offset, committed: true });
             }
-            Ok(None) => fresh.push(topic_partition),
+            Ok(None) => uncommitted.push(topic_partition),
             // The coordinator does not know the topic yet, or any more.
             Err(_) => {}
         }
     }
     let mut by_topic: BTreeMap<(Arc<str>, StartAt), Vec<TopicIdPartition>> = BTreeMap::new();
-    for topic_partition in fresh {
-        let Some(reset) = manner.reset else {
+    for topic_partition in uncommitted {
+        let Some(reset) = policy.reset else {
             let group = &coordinator.group;
             let topic = &topic_partition.topic;
             return Err(Error::Settings(format!(
                 "group '{group}' has committed no offset of topic '{topic}', and no reset policy is set"
             )));
         };
-        let reset = reset_of(&topic_partition, reset, &manner.extent);
+        let reset = effective_reset(&topic_partition, reset, &policy.partition_counts);
         by_topic.entry((topic_partition.topic.clone(), reset)).or_default().push(topic_partition);
     }
     for ((topic, reset), topic_partitions) in by_topic {
         let numbers: Vec<i32> =
             topic_partitions.iter().map(|topic_partition| topic_partition.partition).collect();
         let offsets =
-            crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, manner.isolation);
+            crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, policy.isolation);
         let offsets = offsets.await?;
         starts.extend(topic_partitions.into_iter().filter_map(|topic_partition| {
             let offset = *offsets.get(&topic_partition.partition)?;
-            Some(Start { topic_partition, offset, committed: false })
+            Some(StartOffset { topic_partition, offset, committed: false })
         }));
     }
     Ok(starts)
 }
 
 /// Whether the error is transient, so that trying again can help.
-pub(super) fn is_passing(error: &Error) -> bool {
+pub(super) fn is_retriable(error: &Error) -> bool {
     let stale = [ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId];
     is_transient(error) || error.code().is_some_and(|code| stale.contains(&code))
 }
@@ -122,15 +122,15 @@ async fn topic_partitions(
             .collect_tree()
     };
     let mut names = by_id(cluster);
-    if partitions.iter().any(|(id, _)| !names.contains_key(id)) {
+    if partitions.iter().any(|id| !names.contains_key(&id.topic_id)) {
         let requested: Option<Vec<&str>> =
             topics.map(|topics| topics.iter().map(String::as_str).collect());
         cluster.refresh(requested.as_deref()).await?;
         names = by_id(cluster);
     }
-    let topic_partition = |(topic_id, partition): &(TopicId, i32)| {
-        let topic = names.get(topic_id)?.clone();
-        Some(TopicIdPartition { topic, topic_id: *topic_id, partition: *partition })
+    let topic_partition = |id: &PartitionId| {
+        let topic = names.get(&id.topic_id)?.clone();
+        Some(TopicIdPartition { topic, topic_id: id.topic_id, partition: id.partition.0 })
     };
     Ok(partitions.iter().filter_map(topic_partition).collect())
 }
@@ -143,10 +143,10 @@ mod tests {
     fn what_was_made_after_the_member_joined_is_read_from_its_beginning() {
         let old = TopicId([1; 16]);
         let young = TopicId([2; 16]);
-        let extent = Extent::new(BTreeMap::from([(old, 2)]));
+        let partition_counts = PartitionCounts::new(BTreeMap::from([(old, 2)]));
         let begin = |topic_id, partition, reset| {
             let topic_partition = TopicIdPartition { topic: Arc::from("t"), topic_id, partition };
-            reset_of(&topic_partition, reset, &extent)
+            effective_reset(&topic_partition, reset, &partition_counts)
         };
         assert_eq!(begin(old, 1, StartAt::Latest), StartAt::Latest);
         assert_eq!(begin(old, 2, StartAt::Latest), StartAt::Earliest, "a partition was added");

@@ -1,20 +1,20 @@
 //! A member's background tasks, which send heartbeats and commits while the application is busy.
 
-use super::commits::{Commits, Mark};
+use super::commits::{Commits, ProcessedOffset};
 use super::member::Member;
 use super::offsets::{self, TopicIdPartition};
 use crate::Error;
 use crate::coordinator::Coordinator;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::TopicId;
+use purlin_base::types::PartitionId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long the coordinator may take for one heartbeat: a frozen one has to be left well before the
-/// group's session ends.
+/// How long the coordinator may take for one heartbeat: the member must abandon a hung coordinator
+/// well before the group's session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long the coordinator may take for one commit, before it is looked for anew.
@@ -24,11 +24,11 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Shared {
     state: Mutex<State>,
-    begun: Instant,
+    started: Instant,
     /// Wakes the heartbeats.
-    pub(super) member_woken: Notify,
+    pub(super) wake_heartbeats: Notify,
     /// Wakes the commits.
-    pub(super) commits_woken: Notify,
+    pub(super) wake_commits: Notify,
     /// Wakes the application when it waits for records.
     pub(super) changed: Notify,
     /// How often marks are committed without being asked for; none for never.
@@ -45,9 +45,9 @@ impl Shared {
     pub(super) fn new(member: Member, commit_interval_ms: Option<u64>) -> Self {
         Self {
             state: Mutex::new(State { member, commits: Commits::default() }),
-            begun: Instant::now(),
-            member_woken: Notify::new(),
-            commits_woken: Notify::new(),
+            started: Instant::now(),
+            wake_heartbeats: Notify::new(),
+            wake_commits: Notify::new(),
             changed: Notify::new(),
             commit_interval_ms,
         }
@@ -59,21 +59,21 @@ impl Shared {
 
     /// Milliseconds since the member was made.
     pub(super) fn now_ms(&self) -> u64 {
-        self.begun.elapsed().as_millis() as u64
+        self.started.elapsed().as_millis() as u64
     }
 
     async fn sleep_until(&self, due_ms: Option<u64>) {
         match due_ms {
             // The extra millisecond makes up for `now_ms` rounding down.
             Some(due_ms) => {
-                tokio::time::sleep_until(self.begun + Duration::from_millis(due_ms + 1)).await;
+                tokio::time::sleep_until(self.started + Duration::from_millis(due_ms + 1)).await;
             }
             None => std::future::pending().await,
         }
     }
 }
 
-/// Sends heartbeats in time, whatever the application does, until the member is out.
+/// Sends heartbeats in time, whatever the application does, until the member has left or failed.
 pub(super) async fn heartbeats(
     shared: Arc<Shared>,
     coordinator: Arc<Coordinator>,
@@ -83,7 +83,7 @@ pub(super) async fn heartbeats(
         let (request, due_ms) = {
             let mut state = shared.lock();
             let request = state.member.heartbeat(shared.now_ms());
-            if request.is_none() && state.member.is_out() {
+            if request.is_none() && state.member.has_stopped() {
                 drop(state);
                 shared.changed.notify_one();
                 return;
@@ -93,7 +93,7 @@ pub(super) async fn heartbeats(
         let Some(request) = request else {
             tokio::select! {
                 () = shared.sleep_until(due_ms) => {}
-                () = shared.member_woken.notified() => {}
+                () = shared.wake_heartbeats.notified() => {}
                 () = stopped.wait() => return,
             }
             continue;
@@ -132,7 +132,7 @@ pub(super) async fn commits(
         if !has_begun {
             tokio::select! {
                 () = shared.sleep_until(due_ms) => {}
-                () = shared.commits_woken.notified() => {}
+                () = shared.wake_commits.notified() => {}
                 () = stopped.wait() => return,
             }
             continue;
@@ -149,10 +149,11 @@ pub(super) async fn commits(
     }
 }
 
-/// Commits until the coordinator has taken all of it, or will not.
+/// Sends the commit until the coordinator has accepted every partition, refuses one permanently, or
+/// the request timeout has passed.
 async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error> {
     let what = || format!("committing offsets of group '{}'", coordinator.group);
-    let given_up = || {
+    let reassigned_error = || {
         let message = Some("the group has given the partitions to others meanwhile");
         Err(Error::refused(what(), ErrorCode::UnknownMemberId, message))
     };
@@ -160,17 +161,17 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
     loop {
         let (member, offsets, is_partial) = {
             let state = shared.lock();
-            let open = state.commits.open().iter();
-            let offsets: Vec<_> = open.map(|(partition, mark)| on_wire(*partition, mark)).collect();
+            let in_flight = state.commits.in_flight().iter();
+            let offsets: Vec<_> = in_flight.map(|(partition, mark)| to_wire(*partition, mark)).collect();
             (state.member.identity(), offsets, state.commits.is_partial())
         };
         if offsets.is_empty() {
-            return if is_partial { given_up() } else { Ok(()) };
+            return if is_partial { reassigned_error() } else { Ok(()) };
         }
-        let Some(member) = member else { return given_up() };
+        let Some(member) = member else { return reassigned_error() };
         let error = match offsets::commit(coordinator, Some(member), &offsets, COMMIT_TIMEOUT).await
         {
-            Ok(responses) => match take_responses(shared, coordinator, responses).await {
+            Ok(responses) => match handle_commit_results(shared, coordinator, responses).await {
                 None => continue,
                 Some(code) => {
                     let error = Error::refused(what(), code, None);
@@ -190,38 +191,38 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
     }
 }
 
-fn on_wire(
-    (topic_id, partition): (TopicId, i32),
-    mark: &Mark,
+fn to_wire(
+    id: PartitionId,
+    mark: &ProcessedOffset,
 ) -> (TopicIdPartition, purlin_base::types::Offset, purlin_base::types::LeaderEpoch) {
-    let topic_partition = TopicIdPartition { topic: mark.topic.clone(), topic_id, partition };
+    let topic_partition = TopicIdPartition { topic: mark.topic.clone(), topic_id: id.topic_id, partition: id.partition.0 };
     (topic_partition, mark.offset, mark.leader_epoch)
 }
 
 /// Removes from the commit in flight the partitions that were accepted, or whose topic is gone.
 /// Returns an error code if any partition remains.
-async fn take_responses(
+async fn handle_commit_results(
     shared: &Shared,
     coordinator: &Coordinator,
     responses: Vec<(TopicIdPartition, ErrorCode)>,
 ) -> Option<ErrorCode> {
-    let mut worst = None;
+    let mut last_error = None;
     for (topic_partition, code) in responses {
-        let gone = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
-            && is_gone(coordinator, &topic_partition).await;
-        if code.is_ok() || gone {
-            shared.lock().commits.taken((topic_partition.topic_id, topic_partition.partition));
+        let is_deleted = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+            && is_topic_deleted(coordinator, &topic_partition).await;
+        if code.is_ok() || is_deleted {
+            shared.lock().commits.on_accepted(topic_partition.id());
         } else {
-            worst = Some(code);
+            last_error = Some(code);
         }
     }
     // What the response left out is requested again, after a while.
-    let is_done = shared.lock().commits.open().is_empty();
-    worst.or_else(|| (!is_done).then_some(ErrorCode::RequestTimedOut))
+    let is_done = shared.lock().commits.in_flight().is_empty();
+    last_error.or_else(|| (!is_done).then_some(ErrorCode::RequestTimedOut))
 }
 
 /// Whether a topic was deleted, perhaps to be created anew.
-async fn is_gone(coordinator: &Coordinator, topic_partition: &TopicIdPartition) -> bool {
+async fn is_topic_deleted(coordinator: &Coordinator, topic_partition: &TopicIdPartition) -> bool {
     let cluster = &coordinator.cluster;
     cluster.refresh(Some(&[&*topic_partition.topic])).await.is_ok()
         && cluster

@@ -5,9 +5,9 @@
 //!   comes back to be sent again goes in front of all later ones.
 //! - A batch that was stamped with a sequence keeps it until the broker has said that it is not
 //!   stored under it, or has given up on it.
-//! - A batch that is sent again goes alone: nothing of its partition is under way besides it.
+//! - A batch that is sent again is the only one of its partition in flight.
 
-use super::batch::{Batch, Order, Stamp};
+use super::batch::{Batch, BatchOrder, ProducerSequence};
 use super::outcome::{Acknowledged, Delivery};
 use super::transaction::{Session, Transaction};
 use super::{ProducerOptions, ProducerRecord, Totals};
@@ -34,8 +34,8 @@ pub(super) struct Accumulator {
     /// Wakes the callers of `flush`.
     done: Notify,
     memory: Arc<Semaphore>,
-    /// The number of live [`Hurry`] guards.
-    hurrying: AtomicUsize,
+    /// The number of live [`SkipLingerGuard`] guards.
+    linger_skippers: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(super) struct State {
     pub(super) topics: HashMap<Arc<str>, TopicQueue>,
     /// The batches that are neither acknowledged nor failed: each number, with its count of parts.
     unresolved: BTreeMap<u64, usize>,
-    batch_next: u64,
+    next_batch_number: u64,
     pub(super) closed: bool,
     pub(super) totals: Totals,
     /// The producer id for partitions that have none yet.
@@ -73,15 +73,15 @@ pub(super) struct TopicQueue {
 pub(super) struct PartitionQueue {
     pub(super) waiting: VecDeque<Batch>,
     /// The batches in flight.
-    pub(super) under_way: BTreeSet<Order>,
+    pub(super) in_flight: BTreeSet<BatchOrder>,
     /// Whether the batch in flight is a retry, so that no other may follow it yet.
-    pub(super) alone: bool,
+    pub(super) is_retry_in_flight: bool,
     pub(super) identity: Option<Identity>,
     /// The producer id under which the partition last stored a batch. Brokers take any first
     /// sequence of an id that they do not know, so a second batch could overtake a first that was
     /// refused (KAFKA-14359).
-    pub(super) known_as: Option<Identity>,
-    pub(super) sequence_next: Sequence,
+    pub(super) last_stored_identity: Option<Identity>,
+    pub(super) next_sequence: Sequence,
     /// Size of the newest batch: the next one is likely to become as large.
     capacity_hint: usize,
     /// Nothing is sent before this moment, after an error.
@@ -90,11 +90,11 @@ pub(super) struct PartitionQueue {
 
 /// While it lives, batches are sent without lingering, because a caller waits for memory or
 /// for a flush.
-pub(super) struct Hurry<'a>(&'a Accumulator);
+pub(super) struct SkipLingerGuard<'a>(&'a Accumulator);
 
-impl Drop for Hurry<'_> {
+impl Drop for SkipLingerGuard<'_> {
     fn drop(&mut self) {
-        self.0.hurrying.fetch_sub(1, Ordering::Relaxed);
+        self.0.linger_skippers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -111,7 +111,7 @@ impl Accumulator {
             work: Notify::new(),
             done: Notify::new(),
             memory,
-            hurrying: AtomicUsize::new(0),
+            linger_skippers: AtomicUsize::new(0),
         }
     }
 
@@ -119,12 +119,12 @@ impl Accumulator {
         self.state.lock().expect("invariant: nothing panics under this lock")
     }
 
-    pub(super) fn knows(&self, topic: &str) -> bool {
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
         self.lock().topics.contains_key(topic)
     }
 
     /// Records a topic's id and number of partitions.
-    pub(super) fn learn(&self, topic: &TopicInfo) {
+    pub(super) fn update_topic(&self, topic: &TopicInfo) {
         let mut state = self.lock();
         let queue = state.topics.entry(Arc::from(topic.name.as_str())).or_insert_with(|| {
             let sticky = rng::positive_i32() as usize % topic.partitions.len().max(1);
@@ -137,10 +137,10 @@ impl Accumulator {
         }
     }
 
-    pub(super) fn hurry(&self) -> Hurry<'_> {
-        self.hurrying.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn skip_linger(&self) -> SkipLingerGuard<'_> {
+        self.linger_skippers.fetch_add(1, Ordering::Relaxed);
         self.work.notify_one();
-        Hurry(self)
+        SkipLingerGuard(self)
     }
 
     pub(super) fn append(&self, record: ProducerRecord, memory: usize) -> Result<Delivery, Error> {
@@ -153,17 +153,17 @@ impl Accumulator {
         let Some(topic) = state.topics.get_mut(&record.topic) else {
             return Err(Error::Closed);
         };
-        let how = self.options.partitioner;
-        let partition = topic.choose(&record, how, memory, self.options.batch_bytes)?;
+        let partitioner = self.options.partitioner;
+        let partition = topic.choose_partition(&record, partitioner, memory, self.options.batch_bytes)?;
         let queue = &mut topic.partitions[partition];
         let fits = |batch: &Batch| batch.is_open() && batch.fits(memory, self.options.batch_bytes);
-        let begins = !queue.waiting.back().is_some_and(fits);
-        if begins {
+        let needs_new_batch = !queue.waiting.back().is_some_and(fits);
+        if needs_new_batch {
             if let Some(full) = queue.waiting.back_mut() {
                 full.close();
             }
-            let number = state.batch_next;
-            state.batch_next += 1;
+            let number = state.next_batch_number;
+            state.next_batch_number += 1;
             state.unresolved.insert(number, 1);
             let mut batch = Batch::open(number, self.options.compression, queue.capacity_hint);
             batch.is_transactional = self.session.is_some();
@@ -178,20 +178,20 @@ impl Accumulator {
             batch.close();
         }
         drop(guard);
-        if begins || full {
+        if needs_new_batch || full {
             self.work.notify_one();
         }
         Ok(delivery)
     }
 
     /// Whether batches are sent without waiting for `linger_ms`.
-    pub(super) fn hurries(&self, state: &State) -> bool {
-        state.closed || self.hurrying.load(Ordering::Relaxed) > 0
+    pub(super) fn skips_linger(&self, state: &State) -> bool {
+        state.closed || self.linger_skippers.load(Ordering::Relaxed) > 0
     }
 
     pub(super) async fn flush(&self) {
-        let last = self.lock().batch_next;
-        let _hurry = self.hurry();
+        let last = self.lock().next_batch_number;
+        let _skip_linger = self.skip_linger();
         loop {
             let woken = self.done.notified();
             if self.lock().unresolved.keys().next().is_none_or(|oldest| *oldest >= last) {
@@ -212,7 +212,7 @@ impl Accumulator {
         self.lock().transaction.failure.clone()
     }
 
-    /// Has the sender drop the transaction's unsent batches.
+    /// Makes the sender drop the transaction's unsent batches.
     pub(super) fn fail_transaction(&self, error: Error) {
         self.lock().transaction.failure.get_or_insert(error);
         self.work.notify_one();
@@ -252,7 +252,7 @@ impl Accumulator {
                     state.transaction.failure.get_or_insert_with(|| error.clone());
                     self.work.notify_one();
                     if batch.stamp.is_some() {
-                        session.spend_epoch();
+                        session.require_new_epoch();
                     }
                 }
             }
@@ -279,24 +279,24 @@ impl State {
 }
 
 impl TopicQueue {
-    fn choose(
+    fn choose_partition(
         &mut self,
         record: &ProducerRecord,
-        how: Partitioner,
+        partitioner: Partitioner,
         bytes: usize,
         batch_bytes: usize,
     ) -> Result<usize, Error> {
         let count = self.partitions.len();
         if let Some(partition) = record.partition {
-            return usize::try_from(partition).ok().filter(|at| *at < count).ok_or_else(|| {
+            return usize::try_from(partition).ok().filter(|index| *index < count).ok_or_else(|| {
                 Error::UnknownPartition { topic: record.topic.to_string(), partition, count }
             });
         }
-        if let Some(partition) = how.by_key(record.key.as_deref(), count) {
+        if let Some(partition) = partitioner.by_key(record.key.as_deref(), count) {
             return Ok(partition.0 as usize);
         }
         let chosen = self.sticky % count;
-        if how == Partitioner::RoundRobin {
+        if partitioner == Partitioner::RoundRobin {
             self.sticky = (chosen + 1) % count;
             return Ok(chosen);
         }
@@ -312,26 +312,26 @@ impl TopicQueue {
 
 impl PartitionQueue {
     /// Puts a batch that has to be sent again back into the queue, in its original order.
-    pub(super) fn put_back(&mut self, batch: Batch) {
+    pub(super) fn requeue(&mut self, batch: Batch) {
         let index = self.waiting.iter().position(|other| other.order() > batch.order());
         self.waiting.insert(index.unwrap_or(self.waiting.len()), batch);
     }
 
     /// Whether an earlier batch than this one is waiting or in flight.
-    pub(super) fn has_before(&self, batch: &Batch) -> bool {
-        self.under_way.first().is_some_and(|first| *first < batch.order())
+    pub(super) fn has_earlier_batch(&self, batch: &Batch) -> bool {
+        self.in_flight.first().is_some_and(|first| *first < batch.order())
             || self.waiting.front().is_some_and(|front| front.order() < batch.order())
     }
 
     /// Assigns the next sequence numbers to a batch of `count` records.
-    pub(super) fn stamp(&mut self, identity: Identity, count: u32) -> Stamp {
+    pub(super) fn stamp(&mut self, identity: Identity, count: u32) -> ProducerSequence {
         if self.identity != Some(identity) {
             self.identity = Some(identity);
-            self.sequence_next = Sequence(0);
+            self.next_sequence = Sequence(0);
         }
-        let sequence = self.sequence_next;
+        let sequence = self.next_sequence;
         // A batch holds far fewer than 2^31 records.
-        self.sequence_next = sequence.plus(count as i32);
-        Stamp { identity, sequence }
+        self.next_sequence = sequence.plus(count as i32);
+        ProducerSequence { identity, sequence }
     }
 }

@@ -1,4 +1,4 @@
-//! One batch of a producer, from its first record to its end.
+//! One batch of a producer, from its first record until it is acknowledged or fails.
 
 use super::ProducerRecord;
 use super::accumulator::Identity;
@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 /// A batch's position among those of its partition: its number, and the first of its records when
 /// it was split.
-pub(super) type Order = (u64, u32);
+pub(super) type BatchOrder = (u64, u32);
 
 /// The producer id, epoch and first sequence number of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct ProducerSequence {
     pub(super) identity: Identity,
     pub(super) sequence: Sequence,
 }
@@ -34,7 +34,7 @@ pub(super) struct Batch {
     /// The bytes of the producer's buffer that the batch holds.
     pub(super) memory: usize,
     pub(super) attempts: u32,
-    pub(super) stamp: Option<Stamp>,
+    pub(super) stamp: Option<ProducerSequence>,
     pub(super) last_error: Option<String>,
     pub(super) is_transactional: bool,
     compression: Compression,
@@ -47,7 +47,7 @@ enum Records {
     Open(BatchBuilder),
     Closed(BatchBuilder),
     /// The encoded batch, and the stamp that its header has.
-    Packed(Bytes, Option<Stamp>),
+    Packed(Bytes, Option<ProducerSequence>),
 }
 
 impl Batch {
@@ -69,7 +69,7 @@ impl Batch {
         }
     }
 
-    pub(super) fn order(&self) -> Order {
+    pub(super) fn order(&self) -> BatchOrder {
         (self.number, self.first_index)
     }
 
@@ -123,10 +123,11 @@ impl Batch {
         }
     }
 
-    /// The bytes to send, packed at the first call, under the current stamp.
+    /// The bytes to send, packed at the first call, with the current producer id, epoch and
+    /// sequence.
     pub(super) fn pack(&mut self) -> Bytes {
-        let nothing = Records::Packed(Bytes::new(), None);
-        let packed = match std::mem::replace(&mut self.records, nothing) {
+        let placeholder = Records::Packed(Bytes::new(), None);
+        let packed = match std::mem::replace(&mut self.records, placeholder) {
             Records::Open(mut builder) | Records::Closed(mut builder) => {
                 if let Some(stamp) = self.stamp {
                     let identity = stamp.identity;
@@ -178,7 +179,7 @@ impl Batch {
             );
         }
         let stamp =
-            self.stamp.map(|stamp| Stamp { sequence: stamp.sequence.plus(skip as i32), ..stamp });
+            self.stamp.map(|stamp| ProducerSequence { sequence: stamp.sequence.plus(skip as i32), ..stamp });
         Self {
             number: self.number,
             first_index: self.first_index + skip,
@@ -197,7 +198,7 @@ impl Batch {
 }
 
 /// Writes another producer id, epoch and sequence into a packed batch.
-fn restamp(bytes: Bytes, stamp: Option<Stamp>) -> Bytes {
+fn restamp(bytes: Bytes, stamp: Option<ProducerSequence>) -> Bytes {
     let Ok(mut header) = BatchHeader::parse(&bytes) else { return bytes };
     let (id, epoch, sequence) = match stamp {
         Some(stamp) => (stamp.identity.id, stamp.identity.epoch, stamp.sequence),
@@ -218,9 +219,9 @@ fn restamp(bytes: Bytes, stamp: Option<Stamp>) -> Bytes {
 mod tests {
     use super::*;
 
-    fn stamp(id: i64, sequence: i32) -> Stamp {
+    fn stamp(id: i64, sequence: i32) -> ProducerSequence {
         let identity = Identity { id: ProducerId(id), epoch: ProducerEpoch(0) };
-        Stamp { identity, sequence: Sequence(sequence) }
+        ProducerSequence { identity, sequence: Sequence(sequence) }
     }
 
     fn batch(records: u32, compression: Compression) -> Batch {

@@ -183,20 +183,20 @@ impl Producer {
         if bytes > bytes_max {
             return Err(Error::RecordTooLarge { bytes, bytes_max });
         }
-        if !self.accumulator.knows(&record.topic) {
+        if !self.accumulator.has_topic(&record.topic) {
             let topic = if self.accumulator.options.create_topics {
                 self.cluster.require_or_create_topic(&record.topic).await?
             } else {
                 self.cluster.require_topic(&record.topic).await?
             };
-            self.accumulator.learn(&topic);
+            self.accumulator.update_topic(&topic);
         }
         let permits = u32::try_from(bytes)
             .map_err(|_| Error::RecordTooLarge { bytes, bytes_max: u32::MAX as usize })?;
         let permit = match self.memory.try_acquire_many(permits) {
             Ok(permit) => permit,
             Err(_) => {
-                let _hurry = self.accumulator.hurry();
+                let _skip_linger = self.accumulator.skip_linger();
                 self.memory.acquire_many(permits).await.map_err(|_| Error::Closed)?
             }
         };

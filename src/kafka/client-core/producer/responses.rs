@@ -4,7 +4,7 @@
 use super::accumulator::State;
 use super::batch::Batch;
 use super::outcome::Acknowledged;
-use super::sender::{Sender, Sent, partition_queue};
+use super::sender::{Sender, InFlightBatch, partition_queue};
 use crate::Error;
 use crate::coordinator::BUSY_BACKOFF_MS;
 use crate::writer::{self, Acks, BatchResult, WriteOutcome};
@@ -37,7 +37,7 @@ impl Sender {
     pub(super) fn on_response(
         &mut self,
         node: NodeId,
-        sent: Vec<Sent>,
+        sent: Vec<InFlightBatch>,
         result: Result<ProduceResponse, Error>,
     ) {
         match result {
@@ -64,7 +64,7 @@ impl Sender {
         }
     }
 
-    fn outcome(&mut self, sent: &Sent, response: &ProduceResponse) -> BatchOutcome {
+    fn outcome(&mut self, sent: &InFlightBatch, response: &ProduceResponse) -> BatchOutcome {
         if self.accumulator.options.acks == Acks::None {
             return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
         }
@@ -73,21 +73,21 @@ impl Sender {
             return BatchOutcome::Retry("the broker's response omits the partition".to_owned());
         };
         let outcome = decide(sent, result);
-        let moved = result.outcome() == WriteOutcome::StaleMetadata;
-        if moved && self.learn_leader(sent, result, response) {
+        let is_stale = result.outcome() == WriteOutcome::StaleMetadata;
+        if is_stale && self.learn_leader(sent, result, response) {
             return match outcome {
                 BatchOutcome::Retry(cause) => BatchOutcome::RetryAtNewLeader(cause),
                 other => other,
             };
         }
-        self.refresh_wanted |= moved;
+        self.refresh_wanted |= is_stale;
         outcome
     }
 
     /// Records the new leader if the response names one. Returns whether it can be used at once.
     fn learn_leader(
         &self,
-        sent: &Sent,
+        sent: &InFlightBatch,
         result: BatchResult<'_>,
         response: &ProduceResponse,
     ) -> bool {
@@ -97,14 +97,14 @@ impl Sender {
     }
 
     /// Applies `outcome` to a batch that was in flight: completes it, or queues it again.
-    fn apply(&mut self, sent: Sent, outcome: BatchOutcome) {
+    fn apply(&mut self, sent: InFlightBatch, outcome: BatchOutcome) {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
         let state = &mut *guard;
-        let Sent { topic, partition, mut batch } = sent;
+        let InFlightBatch { topic, partition, mut batch } = sent;
         let Some(queue) = partition_queue(state, &topic, partition as usize) else { return };
-        queue.under_way.remove(&batch.order());
-        queue.alone = false;
+        queue.in_flight.remove(&batch.order());
+        queue.is_retry_in_flight = false;
         let backoff_ms = match outcome {
             BatchOutcome::Busy(_) => BUSY_BACKOFF_MS,
             _ => self.cluster.options().retry_backoff_ms,
@@ -112,7 +112,7 @@ impl Sender {
         match outcome {
             BatchOutcome::Stored { base_offset, append_time } => {
                 queue.paused_until = None;
-                queue.known_as = batch.stamp.map(|stamp| stamp.identity);
+                queue.last_stored_identity = batch.stamp.map(|stamp| stamp.identity);
                 let stored = Acknowledged { partition, offset: base_offset, append_time };
                 accumulator.resolve(state, batch, Ok(stored));
             }
@@ -122,16 +122,16 @@ impl Sender {
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
                 self.last_error = Some(cause);
-                queue.put_back(batch);
+                queue.requeue(batch);
             }
             BatchOutcome::RetryAtNewLeader(cause) => {
                 queue.paused_until = None;
                 batch.last_error = Some(cause);
-                queue.put_back(batch);
+                queue.requeue(batch);
             }
             // A transaction cannot change its producer id, so it fails.
             BatchOutcome::OutOfSequence(error)
-                if batch.is_transactional && !queue.has_before(&batch) =>
+                if batch.is_transactional && !queue.has_earlier_batch(&batch) =>
             {
                 accumulator.resolve(state, batch, Err(error));
             }
@@ -142,8 +142,8 @@ impl Sender {
             BatchOutcome::Split => match batch.split() {
                 Ok((first, second)) => {
                     let number = first.number;
-                    queue.put_back(first);
-                    queue.put_back(second);
+                    queue.requeue(first);
+                    queue.requeue(second);
                     state.split(number);
                 }
                 Err(refused) => {
@@ -163,8 +163,8 @@ impl Sender {
 fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: Batch) {
     let old = batch.stamp.map(|stamp| stamp.identity);
     let Some(queue) = partition_queue(state, topic, partition) else { return };
-    if queue.has_before(&batch) {
-        queue.put_back(batch);
+    if queue.has_earlier_batch(&batch) {
+        queue.requeue(batch);
         return;
     }
     purlin_base::debug!(topic, partition, "a batch goes under a new producer id");
@@ -172,14 +172,14 @@ fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: 
     if queue.identity == old {
         queue.identity = None;
     }
-    queue.put_back(batch);
+    queue.requeue(batch);
     if state.identity == old {
         state.identity = None;
     }
 }
 
 /// Chooses what the producer does with a batch for which the leader has responded.
-fn decide(sent: &Sent, result: BatchResult<'_>) -> BatchOutcome {
+fn decide(sent: &InFlightBatch, result: BatchResult<'_>) -> BatchOutcome {
     let code = result.code();
     let cause = || match result.batch_message() {
         Some(message) if !message.is_empty() => format!("{}: {message}", code.name()),

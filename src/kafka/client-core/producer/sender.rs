@@ -39,23 +39,23 @@ pub(super) struct Sender {
 
 /// A batch in flight.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct InFlightBatch {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
     pub(super) batch: Batch,
 }
 
 enum Event {
-    Responded { node: NodeId, sent: Vec<Sent>, response: Result<ProduceResponse, Error> },
+    Responded { node: NodeId, sent: Vec<InFlightBatch>, response: Result<ProduceResponse, Error> },
     Connected { node: NodeId, result: Result<(), Error> },
     Refreshed(Result<(), Error>),
-    Identified(Result<Identity, Error>),
+    ProducerIdReceived(Result<Identity, Error>),
     Registered(Result<Partitions, Error>),
 }
 
 /// The work that one pass over the queues has found.
 #[derive(Default)]
-struct Plan {
+struct SendPlan {
     requests: BTreeMap<NodeId, Request>,
     connect: HashSet<NodeId>,
     leaderless: bool,
@@ -67,11 +67,11 @@ struct Plan {
 
 #[derive(Default)]
 struct Request {
-    sent: Vec<Sent>,
+    sent: Vec<InFlightBatch>,
     bytes: usize,
 }
 
-impl Plan {
+impl SendPlan {
     fn wake_at(&mut self, moment: Instant) {
         self.wake = Some(self.wake.map_or(moment, |wake| wake.min(moment)));
     }
@@ -95,7 +95,8 @@ impl Sender {
         }
     }
 
-    /// Gets the first producer id, so that a cluster that hands none out is found at the start.
+    /// Gets the first producer id, so that the producer fails at its start if the cluster grants
+    /// none.
     pub(super) async fn acquire_producer_id(&mut self) -> Result<(), Error> {
         if self.accumulator.options.idempotence {
             let identity = init_producer_id(self.cluster.clone()).await?;
@@ -127,10 +128,10 @@ impl Sender {
         }
     }
 
-    fn plan(&mut self, now: Instant) -> Plan {
+    fn plan(&mut self, now: Instant) -> SendPlan {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
-        let mut plan = Plan::default();
+        let mut plan = SendPlan::default();
         let topics: Vec<_> =
             guard.topics.keys().map(|name| (name.clone(), self.cluster.topic(name))).collect();
         let mut fronts = Vec::new();
@@ -156,7 +157,7 @@ impl Sender {
     fn transaction_admits(
         &self,
         state: &mut State,
-        plan: &mut Plan,
+        plan: &mut SendPlan,
         topic: &Arc<str>,
         partition: usize,
     ) -> bool {
@@ -186,8 +187,8 @@ impl Sender {
         let limit_ms = self.accumulator.options.delivery_timeout_ms;
         loop {
             let Some(queue) = partition_queue(state, topic, partition) else { return };
-            let late = |batch: &Batch| batch.created + Duration::from_millis(limit_ms) <= now;
-            if !queue.waiting.front().is_some_and(late) {
+            let is_expired = |batch: &Batch| batch.created + Duration::from_millis(limit_ms) <= now;
+            if !queue.waiting.front().is_some_and(is_expired) {
                 return;
             }
             let Some(batch) = queue.waiting.pop_front() else { return };
@@ -205,7 +206,7 @@ impl Sender {
     fn plan_partition(
         &self,
         state: &mut State,
-        plan: &mut Plan,
+        plan: &mut SendPlan,
         topic: &Arc<str>,
         partition: usize,
         info: Option<&TopicInfo>,
@@ -213,10 +214,10 @@ impl Sender {
     ) {
         let options = &self.accumulator.options;
         let shared_identity = state.identity;
-        let hurry = self.accumulator.hurries(state);
+        let skip_linger = self.accumulator.skips_linger(state);
         let Some(queue) = partition_queue(state, topic, partition) else { return };
         let Some(front) = queue.waiting.front() else { return };
-        if self.is_held(queue, front, hurry, plan, now) {
+        if self.must_wait(queue, front, skip_linger, plan, now) {
             return;
         }
         let leader = info.and_then(|info| info.partitions.get(partition)?.leader);
@@ -231,11 +232,11 @@ impl Sender {
         if !self.has_capacity(node, front, plan, now) {
             return;
         }
-        let again = front.attempts > 0;
+        let is_retry = front.attempts > 0;
         if options.idempotence && front.stamp.is_none() {
             // All partitions of a transaction use its epoch.
-            let own = queue.identity.filter(|_| self.accumulator.session.is_none());
-            let Some(identity) = own.or(shared_identity) else {
+            let partition_identity = queue.identity.filter(|_| self.accumulator.session.is_none());
+            let Some(identity) = partition_identity.or(shared_identity) else {
                 plan.identity_wanted = true;
                 return;
             };
@@ -247,21 +248,21 @@ impl Sender {
         }
         let Some(mut batch) = queue.waiting.pop_front() else { return };
         batch.close();
-        queue.under_way.insert(batch.order());
-        queue.alone = again;
-        // Only a request with something in it is entered: an empty one would count as progress.
+        queue.in_flight.insert(batch.order());
+        queue.is_retry_in_flight = is_retry;
+        // The request is created only now, because an empty one would count as progress.
         let request = plan.requests.entry(node).or_default();
         request.bytes += batch.bytes();
-        request.sent.push(Sent { topic: topic.clone(), partition: partition as i32, batch });
+        request.sent.push(InFlightBatch { topic: topic.clone(), partition: partition as i32, batch });
     }
 
     /// Whether the partition's first batch has to wait, for a timer or for the batches in flight.
-    fn is_held(
+    fn must_wait(
         &self,
         queue: &PartitionQueue,
         front: &Batch,
-        hurry: bool,
-        plan: &mut Plan,
+        skip_linger: bool,
+        plan: &mut SendPlan,
         now: Instant,
     ) -> bool {
         let options = &self.accumulator.options;
@@ -270,20 +271,20 @@ impl Sender {
             plan.wake_at(moment);
             return true;
         }
-        let again = front.attempts > 0;
-        if queue.alone || (again && !queue.under_way.is_empty()) {
+        let is_retry = front.attempts > 0;
+        if queue.is_retry_in_flight || (is_retry && !queue.in_flight.is_empty()) {
             return true;
         }
-        let at_once = match options.idempotence {
-            true if queue.known_as != queue.identity => 1,
+        let in_flight_limit = match options.idempotence {
+            true if queue.last_stored_identity != queue.identity => 1,
             true => options.in_flight_max.min(limits::CLIENT_PARTITION_IN_FLIGHT_MAX),
             false => options.in_flight_max,
         };
-        if queue.under_way.len() >= at_once {
+        if queue.in_flight.len() >= in_flight_limit {
             return true;
         }
         let due = front.created + Duration::from_millis(options.linger_ms);
-        let lingers = !hurry && front.is_open() && !again && due > now;
+        let lingers = !skip_linger && front.is_open() && !is_retry && due > now;
         if lingers {
             plan.wake_at(due);
         }
@@ -291,7 +292,7 @@ impl Sender {
     }
 
     /// Whether the broker can be sent the batch now.
-    fn has_capacity(&self, node: NodeId, front: &Batch, plan: &mut Plan, now: Instant) -> bool {
+    fn has_capacity(&self, node: NodeId, front: &Batch, plan: &mut SendPlan, now: Instant) -> bool {
         let options = &self.accumulator.options;
         if let Some(moment) = self.backoff_until.get(&node).filter(|moment| **moment > now) {
             plan.wake_at(*moment);
@@ -310,7 +311,7 @@ impl Sender {
         planned == 0 || planned + front.bytes() <= limits::CLIENT_REQUEST_BYTES_MAX
     }
 
-    fn execute(&mut self, plan: Plan, now: Instant) {
+    fn execute(&mut self, plan: SendPlan, now: Instant) {
         for (node, request) in plan.requests {
             self.dispatch(node, request.sent);
         }
@@ -335,7 +336,7 @@ impl Sender {
             self.awaits_producer_id = true;
             let cluster = self.cluster.clone();
             self.events
-                .push(Box::pin(async move { Event::Identified(init_producer_id(cluster).await) }));
+                .push(Box::pin(async move { Event::ProducerIdReceived(init_producer_id(cluster).await) }));
         }
         if !plan.register.is_empty() && !self.registering {
             self.register(plan.register);
@@ -354,7 +355,7 @@ impl Sender {
         }));
     }
 
-    fn dispatch(&mut self, node: NodeId, mut sent: Vec<Sent>) {
+    fn dispatch(&mut self, node: NodeId, mut sent: Vec<InFlightBatch>) {
         *self.open_requests.entry(node).or_default() += 1;
         for sent in &mut sent {
             if sent.batch.attempts > 0 {
@@ -381,12 +382,12 @@ impl Sender {
         let version_max =
             session.map_or(version_max, |session| session.produce_version_max().min(version_max));
         // The request is queued here and not in the future, so that requests keep their order.
-        let begun = connection.begin(&request, timeout, version_max);
+        let queued = connection.begin(&request, timeout, version_max);
         let cluster = self.cluster.clone();
         self.events.push(Box::pin(async move {
-            let response = match begun {
+            let response = match queued {
                 Ok(pending) => {
-                    let topics = || sent.iter().map(|one| &*one.topic).collect();
+                    let topics = || sent.iter().map(|batch| &*batch.topic).collect();
                     cluster.unless_gone(&connection, topics, pending.wait()).await
                 }
                 Err(error) => Err(error),
@@ -396,12 +397,12 @@ impl Sender {
     }
 
     /// Packs the batches into a request.
-    fn request(&self, sent: &mut [Sent]) -> ProduceRequest {
+    fn request(&self, sent: &mut [InFlightBatch]) -> ProduceRequest {
         let mut topics = Vec::new();
         let mut packing = Duration::ZERO;
         // A request names each topic once.
-        sent.sort_by(|one, other| one.topic.cmp(&other.topic));
-        for of_topic in sent.chunk_by_mut(|one, other| one.topic == other.topic) {
+        sent.sort_by(|first, other| first.topic.cmp(&other.topic));
+        for of_topic in sent.chunk_by_mut(|first, other| first.topic == other.topic) {
             let name = Arc::clone(&of_topic[0].topic);
             let topic_id = self.cluster.topic(&name).map_or(TopicId::ZERO, |info| info.id);
             let batches = of_topic.iter_mut().map(|sent| {
@@ -446,7 +447,7 @@ impl Sender {
                     self.refresh_wanted = true;
                 }
             }
-            Event::Identified(result) => {
+            Event::ProducerIdReceived(result) => {
                 self.awaits_producer_id = false;
                 match result {
                     Ok(identity) => self.accumulator.lock().identity = Some(identity),
@@ -481,7 +482,7 @@ async fn send_only(
     connection: Connection,
     request: ProduceRequest,
     node: NodeId,
-    sent: Vec<Sent>,
+    sent: Vec<InFlightBatch>,
 ) -> Event {
     let response = connection.send_only(&request, VERSION_BY_NAME_MAX).await;
     // With `acks=0`, a request that was written counts as stored.
@@ -494,7 +495,7 @@ async fn refresh(cluster: Arc<Cluster>, accumulator: Arc<Accumulator>) -> Event 
     let result = cluster.refresh(Some(&requested)).await;
     for name in names {
         if let Some(info) = cluster.topic(&name) {
-            accumulator.learn(&info);
+            accumulator.update_topic(&info);
         }
     }
     Event::Refreshed(result)

@@ -23,16 +23,16 @@ pub const THROTTLED_MAX: Duration = Duration::from_secs(600);
 
 /// The brokers that have throttled one reader.
 #[derive(Debug, Default)]
-pub struct Quota(Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<Turn>>>>);
+pub struct Quota(Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<ThrottleState>>>>);
 
 /// The state of one broker that throttles. Fetches lock it to take turns, because they would time
 /// out if they were queued on a muted connection.
 #[derive(Debug, Default)]
-struct Turn {
-    /// The number of responses in a row without records. `delayed` is the sum of the delays that
+struct ThrottleState {
+    /// The number of responses in a row without records. `total_delay` is the sum of the delays that
     /// they named.
-    refusals: u32,
-    delayed: Duration,
+    empty_responses: u32,
+    total_delay: Duration,
 }
 
 impl Quota {
@@ -51,17 +51,17 @@ impl Quota {
         what: impl Fn() -> String,
     ) -> Result<Option<PartitionData>, Error> {
         let known = self.0.lock().get(&node).cloned();
-        let mut turn = match known {
-            Some(turn) => Some(turn.lock_owned().await),
+        let mut state = match known {
+            Some(state) => Some(state.lock_owned().await),
             None => None,
         };
         // Kafka never sends a response that alone exceeds the quota of its whole window.
-        let halvings = turn.as_ref().map_or(0, |turn| turn.refusals.min(30));
+        let halvings = state.as_ref().map_or(0, |state| state.empty_responses.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
         let (row, delay) = match send(cluster, node, &request, &what).await {
             // The request may have timed out behind the first throttled one.
             Err(error)
-                if error.is_retriable() && turn.is_none() && self.0.lock().contains_key(&node) =>
+                if error.is_retriable() && state.is_none() && self.0.lock().contains_key(&node) =>
             {
                 return Ok(None);
             }
@@ -74,14 +74,14 @@ impl Quota {
             return Err(Error::refused(what(), ErrorCode::LeaderNotAvailable, None));
         }
         let row = row.filter(|row| delay.is_zero() || !is_withheld(&request, row));
-        match turn.as_deref_mut() {
-            Some(turn) if row.is_some() => *turn = Turn::default(),
-            Some(turn) if turn.delayed > THROTTLED_MAX => {
+        match state.as_deref_mut() {
+            Some(state) if row.is_some() => *state = ThrottleState::default(),
+            Some(state) if state.total_delay > THROTTLED_MAX => {
                 let cause = "its quota lets no batch through; raise consumer_byte_rate";
                 return Err(Error::refused(what(), ErrorCode::PolicyViolation, Some(cause)));
             }
-            Some(turn) => {
-                *turn = Turn { refusals: turn.refusals + 1, delayed: turn.delayed + delay }
+            Some(state) => {
+                *state = ThrottleState { empty_responses: state.empty_responses + 1, total_delay: state.total_delay + delay }
             }
             None => {}
         }

@@ -46,7 +46,7 @@ pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize)
         partition: PartitionIndex(index),
         current_leader_epoch: epoch,
         fetch_offset: from,
-        partition_max_bytes: int(bytes_max),
+        partition_max_bytes: saturating_i32(bytes_max),
         ..Default::default()
     }
 }
@@ -69,8 +69,8 @@ pub fn fetch_request<'a>(
             }
         }
     }
-    let min_bytes = int(bytes_min);
-    let max_bytes = int(bytes_max);
+    let min_bytes = saturating_i32(bytes_min);
+    let max_bytes = saturating_i32(bytes_max);
     FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
 }
 
@@ -85,6 +85,6 @@ pub fn copier_fetch_request<'a>(
     request
 }
 
-fn int(number: usize) -> i32 {
+fn saturating_i32(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }

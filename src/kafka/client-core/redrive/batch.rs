@@ -1,7 +1,7 @@
 //! One batch of redriven records. It has a producer epoch of its own, by which any run can find it
 //! or send it again without a duplicate.
 
-use super::log::{Log, Stored};
+use super::log::{Log, StoredRecord};
 use crate::admin::TopicPartition;
 use crate::consumer::Isolation;
 use crate::writer::{self, WriteOutcome};
@@ -19,19 +19,19 @@ use std::sync::Arc;
 pub(super) struct Refusal {
     pub(super) cause: Error,
     /// The indexes of the records at fault, if the broker names them.
-    pub(super) culprits: Vec<i32>,
+    pub(super) invalid_records: Vec<i32>,
 }
 
 impl Refusal {
     /// Whether a later run has taken the batch over, which says nothing against its records.
-    pub(super) fn is_overtaken(&self) -> bool {
+    pub(super) fn is_superseded_by_later_run(&self) -> bool {
         use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber};
         matches!(self.cause.code(), Some(InvalidProducerEpoch | OutOfOrderSequenceNumber))
     }
 }
 
 /// Builds the intent to write these letters to `target`, at or after its current end.
-pub(super) async fn intend(
+pub(super) async fn build_intent(
     cluster: &Arc<Cluster>,
     target: &TopicPartition,
     producer: Producer,
@@ -75,7 +75,7 @@ pub(super) async fn search(
 pub(super) async fn write(
     cluster: &Arc<Cluster>,
     intent: &Intent,
-    records: &[Stored],
+    records: &[StoredRecord],
 ) -> Result<Option<Refusal>, Error> {
     let compression =
         records.iter().map(|record| record.1).find(|compression| *compression != Compression::None);
@@ -122,7 +122,7 @@ async fn produce(
         WriteOutcome::TooLarge | WriteOutcome::InvalidRecords | WriteOutcome::SequenceError
             if result.code() != ErrorCode::UnknownProducerId =>
         {
-            Ok(Some(Refusal { cause: result.error(name), culprits: result.invalid_records() }))
+            Ok(Some(Refusal { cause: result.error(name), invalid_records: result.invalid_records() }))
         }
         _ => Err(result.error(name)),
     }

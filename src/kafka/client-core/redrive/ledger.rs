@@ -28,17 +28,18 @@ const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
 /// The progress in one partition of the dead-letter topic.
 #[derive(Default)]
-pub(super) struct Entry {
+pub(super) struct PartitionProgress {
     pub(super) done: Done,
     pub(super) intent: Option<Intent>,
 }
 
+/// The stored progress of one group's redrives, kept in the cluster itself.
 pub(super) struct Ledger {
     admin: Admin,
     /// The name of both the transactional id and the share group.
     name: String,
     /// The consumer group with the intents.
-    running: Coordinator,
+    intent_group: Coordinator,
     topic: String,
     /// The producer that commits intents. It is `None` in a dry run, which writes nothing.
     producer: Option<TransactionalProducer>,
@@ -64,7 +65,7 @@ impl Ledger {
         Ok(Self {
             admin: Admin::new(Arc::clone(cluster)),
             name,
-            running: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
+            intent_group: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
             topic: topic.to_owned(),
             producer,
         })
@@ -75,31 +76,31 @@ impl Ledger {
         is_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let mut all = BTreeMap::new();
-        for (topic_partition, found) in
-            or_no_group(fetch_as(&self.running, None, None, is_stable).await)?
+        for (topic_partition, fetched) in
+            or_no_group(fetch_as(&self.intent_group, None, None, is_stable).await)?
         {
-            let found = found.map_err(|code| Error::refused("the last redrive", code, None))?;
-            all.extend(found.map(|committed| {
+            let fetched = fetched.map_err(|code| Error::refused("the last redrive", code, None))?;
+            all.extend(fetched.map(|committed| {
                 ((topic_partition.topic.to_string(), topic_partition.partition), committed)
             }));
         }
         Ok(all)
     }
 
-    pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
+    pub(super) async fn read(&self) -> Result<BTreeMap<i32, PartitionProgress>, Error> {
         // Intents are read first, because a run saves its progress before it clears its intent.
-        let running = self.committed(self.producer.is_some()).await?;
-        let kept = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
-        let mut all = BTreeMap::<i32, Entry>::new();
-        for ((_, partition), at) in running.into_iter().filter(|entry| entry.0.0 == self.topic) {
+        let intents = self.committed(self.producer.is_some()).await?;
+        let share_state = or_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
+        let mut all = BTreeMap::<i32, PartitionProgress>::new();
+        for ((_, partition), committed) in intents.into_iter().filter(|entry| entry.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();
-            entry.intent = at.metadata.as_deref().and_then(Intent::parse);
+            entry.intent = committed.metadata.as_deref().and_then(Intent::parse);
             // Release 0.1.1 kept its position here.
             if entry.intent.is_none() {
-                entry.done.add(Offset::ZERO..at.offset);
+                entry.done.add(Offset::ZERO..committed.offset);
             }
         }
-        for ((_, partition), row) in kept.into_iter().filter(|entry| entry.0.0 == self.topic) {
+        for ((_, partition), row) in share_state.into_iter().filter(|entry| entry.0.0 == self.topic) {
             let done = &mut all.entry(partition).or_default().done;
             done.add(Offset::ZERO..row.start_offset);
             row.finished
@@ -142,7 +143,7 @@ impl Ledger {
         done: &Done,
         intent: &Intent,
     ) -> Result<(), TransactionError> {
-        let mut position = GroupOffsets::new(self.running.group.as_str());
+        let mut position = GroupOffsets::new(self.intent_group.group.as_str());
         position.set(&self.topic, partition, done.next_open(Offset::ZERO));
         position.metadata = intent.to_text();
         self.commit(&position).await
@@ -167,7 +168,7 @@ impl Ledger {
 
     /// Saves the progress after a partition is finished. Kafka stores only a start offset, so there
     /// it moves past the letters that were skipped.
-    pub(super) async fn conclude(&self, partition: i32, mut done: Done) -> Result<(), Error> {
+    pub(super) async fn finish_partition(&self, partition: i32, mut done: Done) -> Result<(), Error> {
         self.save(partition, &done).await?;
         if let Some(&[_, last]) = done.later().last()
             && !self.admin.features().is_purlin().await?
@@ -182,11 +183,11 @@ impl Ledger {
     /// a later run's intents.
     pub(super) async fn close(mut self) -> Option<()> {
         self.producer.as_ref()?;
-        let mut running = self.committed(true).await.ok()?;
-        running.retain(|topic_partition, _| topic_partition.0 == self.topic);
-        running.first_key_value()?;
-        let mut position = GroupOffsets::new(self.running.group.as_str());
-        for (topic, partition) in running.keys() {
+        let mut intents = self.committed(true).await.ok()?;
+        intents.retain(|topic_partition, _| topic_partition.0 == self.topic);
+        intents.first_key_value()?;
+        let mut position = GroupOffsets::new(self.intent_group.group.as_str());
+        for (topic, partition) in intents.keys() {
             position.set(topic, *partition, Offset::NONE);
         }
         self.commit(&position).await.ok()?;

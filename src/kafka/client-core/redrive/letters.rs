@@ -1,6 +1,6 @@
 //! Reads a group's dead letters (KIP-1191): the records of its dead-letter topic.
 
-use super::log::{Log, READ_THROUGH_MAX, Stored};
+use super::log::{Log, READ_THROUGH_MAX, StoredRecord};
 use crate::admin::TopicPartition;
 use crate::consumer::ConsumerRecord;
 use crate::{Consumer, Error};
@@ -13,6 +13,7 @@ use std::ops::Range;
 /// The prefix of the headers that the broker adds.
 const PREFIX: &[u8] = b"__dlq.errors.";
 
+/// A dead letter: a record that a share group gave up on, and where it came from.
 #[derive(Debug)]
 pub struct Letter {
     /// The record in the dead-letter topic, without the headers that the broker added.
@@ -30,12 +31,12 @@ pub struct Letter {
 
 impl Letter {
     /// Parses a record, or returns `None` if it is not a dead letter of this group.
-    pub(super) fn of(group: &str, (mut record, compression): Stored) -> Option<Self> {
-        let own: Vec<_> =
+    pub(super) fn of(group: &str, (mut record, compression): StoredRecord) -> Option<Self> {
+        let dlq_headers: Vec<_> =
             record.headers.extract_if(.., |header| header.key.starts_with(PREFIX)).collect();
         let header = |name: &str| {
-            let found = own.iter().rfind(|header| header.key[PREFIX.len()..] == *name.as_bytes());
-            std::str::from_utf8(found?.value.as_deref()?).ok()
+            let matching = dlq_headers.iter().rfind(|header| header.key[PREFIX.len()..] == *name.as_bytes());
+            std::str::from_utf8(matching?.value.as_deref()?).ok()
         };
         header("group").filter(|value| *value == group)?;
         Some(Self {

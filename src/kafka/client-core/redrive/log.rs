@@ -15,28 +15,28 @@ pub(super) const READ_THROUGH_MAX: i64 = 1_000;
 /// A partition, as far as it reached when it was opened.
 pub(super) struct Log {
     cluster: Arc<Cluster>,
-    place: TopicPartition,
+    topic_partition: TopicPartition,
     isolation: Isolation,
     offsets: Range<Offset>,
 }
 
 /// A record, and the compression of its batch.
-pub(super) type Stored = (ConsumerRecord, Compression);
+pub(super) type StoredRecord = (ConsumerRecord, Compression);
 
 impl Log {
     pub(super) async fn open(
         cluster: &Arc<Cluster>,
-        place: &TopicPartition,
+        topic_partition: &TopicPartition,
         isolation: Isolation,
     ) -> Result<Self, Error> {
         let mut bounds = [Offset::ZERO; 2];
         for (bound, query) in bounds.iter_mut().zip([OffsetQuery::Earliest, OffsetQuery::Latest]) {
-            let found = list_offsets(cluster, &place.0, &[place.1], query, isolation).await?;
-            *bound = found.into_values().next().unwrap_or(Offset::ZERO);
+            let offsets = list_offsets(cluster, &topic_partition.0, &[topic_partition.1], query, isolation).await?;
+            *bound = offsets.into_values().next().unwrap_or(Offset::ZERO);
         }
         Ok(Self {
             cluster: Arc::clone(cluster),
-            place: place.clone(),
+            topic_partition: topic_partition.clone(),
             isolation,
             offsets: bounds[0]..bounds[1],
         })
@@ -55,20 +55,20 @@ impl Log {
         };
         let mut consumer = Consumer::new(Arc::clone(&self.cluster), options);
         let start = StartAt::Offset(from.min(self.offsets.end).max(self.offsets.start));
-        consumer.assign(&self.place.0, &[self.place.1], start).await?;
-        consumer.stop_at(&self.place.0, self.place.1, self.offsets.end);
+        consumer.assign(&self.topic_partition.0, &[self.topic_partition.1], start).await?;
+        consumer.stop_at(&self.topic_partition.0, self.topic_partition.1, self.offsets.end);
         Ok(consumer)
     }
 
-    /// The records that it has at these offsets.
+    /// Reads the records that the partition has at these offsets.
     pub(super) async fn records(
         &self,
         mut wanted: BTreeSet<Offset>,
         with_transactions: bool,
-    ) -> Result<BTreeMap<Offset, Stored>, Error> {
-        let mut found = BTreeMap::new();
+    ) -> Result<BTreeMap<Offset, StoredRecord>, Error> {
+        let mut records = BTreeMap::new();
         wanted.retain(|offset| self.offsets.contains(offset));
-        let Some(&first) = wanted.first() else { return Ok(found) };
+        let Some(&first) = wanted.first() else { return Ok(records) };
         let mut consumer = self.consumer(first).await?;
         while let Some(batch) = consumer.next().await? {
             let name = batch.place().0;
@@ -78,17 +78,17 @@ impl Log {
             for record in batch.take_while(|_| is_wanted) {
                 let record = record?;
                 if wanted.contains(&record.offset) {
-                    found.insert(record.offset, (record, compression));
+                    records.insert(record.offset, (record, compression));
                 }
             }
             match wanted.range(reached..).next() {
                 Some(&next) if next.since(reached) > READ_THROUGH_MAX => {
-                    consumer.seek(&name, self.place.1, next)
+                    consumer.seek(&name, self.topic_partition.1, next)
                 }
                 Some(_) => {}
                 None => break,
             }
         }
-        Ok(found)
+        Ok(records)
     }
 }

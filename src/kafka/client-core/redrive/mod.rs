@@ -58,7 +58,7 @@ pub struct Options {
 
 /// Why a letter was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Skip {
+enum SkipReason {
     Missing,
     Uncommitted,
     /// The record's transaction may still be open, so the letter is never discarded.

@@ -1,11 +1,11 @@
 //! Performs one redrive, taking the partitions of the dead-letter topic one at a time.
 
 use super::batch::{self, Refusal};
-use super::ledger::{Entry, Ledger};
+use super::ledger::{PartitionProgress, Ledger};
 use super::letters::{Letter, Pending};
-use super::log::{Log, Stored};
+use super::log::{Log, StoredRecord};
 use super::source::Sources;
-use super::{DeadLetters, Options, Position, Report, Row, Skip, Stopped};
+use super::{DeadLetters, Options, Position, Report, Row, SkipReason, Stopped};
 use crate::Error;
 use crate::admin::TopicPartition;
 use crate::consumer::ConsumerRecord;
@@ -26,8 +26,8 @@ const CHUNK_LETTERS_MAX: usize = 180;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// The state of a run, with the progress of the dead-letter partition that it is working on.
-struct Pass<'a> {
-    of: &'a DeadLetters,
+struct Run<'a> {
+    dead_letters: &'a DeadLetters,
     options: Options,
     ledger: Ledger,
     report: Report,
@@ -44,63 +44,63 @@ fn bytes(record: &ConsumerRecord) -> usize {
 }
 
 /// Whether a batch of this record alone is larger than `limit`.
-fn exceeds((record, compression): &Stored, limit: usize) -> bool {
+fn exceeds((record, compression): &StoredRecord, limit: usize) -> bool {
     BatchHeader::SIZE + bytes(record) > limit && {
-        let mut alone = BatchBuilder::new(*compression);
-        alone.append(
+        let mut batch = BatchBuilder::new(*compression);
+        batch.append(
             record.timestamp,
             record.key.as_deref(),
             record.value.as_deref(),
             &record.headers,
         );
-        alone.build().len() > limit
+        batch.build().len() > limit
     }
 }
 
 pub(super) async fn run(
-    of: &DeadLetters,
+    dead_letters: &DeadLetters,
     options: Options,
     progress: &(dyn Fn(&Report) + Sync),
 ) -> Result<Report, Stopped> {
-    let ledger = Ledger::open(&of.cluster, &of.group, &of.topic, !options.is_dry_run).await?;
+    let ledger = Ledger::open(&dead_letters.cluster, &dead_letters.group, &dead_letters.topic, !options.is_dry_run).await?;
     let mut entries = ledger.read().await?;
     let mut logs = Vec::new();
-    for partition in (0..).take(of.partitions) {
-        logs.push((partition, of.log(partition).await?));
+    for partition in (0..).take(dead_letters.partitions) {
+        logs.push((partition, dead_letters.log(partition).await?));
     }
-    let sources = || Sources::new(Arc::clone(&of.cluster), options.forces);
+    let sources = || Sources::new(Arc::clone(&dead_letters.cluster), options.forces);
     let (report, done) = Default::default();
-    let mut pass =
-        Pass { of, options, ledger, report, first: None, sources: sources(), partition: 0, done };
+    let mut state =
+        Run { dead_letters, options, ledger, report, first: None, sources: sources(), partition: 0, done };
     // Open intents come first, since a new batch's epoch makes the target forget earlier batches.
     for (partition, log) in &logs {
-        if let Some(Entry { done, intent: Some(intent) }) = entries.get_mut(partition)
-            && let Some(attempt) = Attempt::resume(intent.clone(), done, pass.ledger.producer())
+        if let Some(PartitionProgress { done, intent: Some(intent) }) = entries.get_mut(partition)
+            && let Some(attempt) = Attempt::resume(intent.clone(), done, state.ledger.producer())
         {
-            (pass.partition, pass.done) = (*partition, take(done));
-            pass.complete(log, attempt).await?;
-            *done = take(&mut pass.done);
+            (state.partition, state.done) = (*partition, take(done));
+            state.complete(log, attempt).await?;
+            *done = take(&mut state.done);
         }
     }
     let start = options.from.unwrap_or((0, Offset::ZERO));
     for (partition, log) in logs {
         let done = entries.remove(&partition).unwrap_or_default().done;
-        (pass.partition, pass.done, pass.sources) = (partition, done, sources());
+        (state.partition, state.done, state.sources) = (partition, done, sources());
         // This first save also reveals a missing permission before any record is written.
-        pass.done.add(Offset::ZERO..log.offsets().start);
-        pass.ledger.save(partition, &pass.done).await?;
-        if partition >= start.0 && pass.report.rest.is_none() {
+        state.done.add(Offset::ZERO..log.offsets().start);
+        state.ledger.save(partition, &state.done).await?;
+        if partition >= start.0 && state.report.rest.is_none() {
             let from = if partition == start.0 { start.1 } else { Offset::ZERO };
-            pass.send_all(Pending::new(&log, &pass.done, from).await?, progress).await?;
+            state.send_all(Pending::new(&log, &state.done, from).await?, progress).await?;
         }
-        pass.ledger.conclude(partition, take(&mut pass.done)).await?;
+        state.ledger.finish_partition(partition, take(&mut state.done)).await?;
     }
     // If this fails, the intents expire later.
-    pass.ledger.close().await;
-    Ok(pass.report)
+    state.ledger.close().await;
+    Ok(state.report)
 }
 
-impl Pass<'_> {
+impl Run<'_> {
     async fn send_all(
         &mut self,
         mut pending: Pending,
@@ -111,7 +111,7 @@ impl Pass<'_> {
             && !chunk.is_empty()
         {
             for (target, letters) in chunk {
-                if letters.first().is_some_and(|letter| !self.defers(letter)) {
+                if letters.first().is_some_and(|letter| !self.is_deferred(letter)) {
                     self.send(&target, letters).await?;
                 }
             }
@@ -121,12 +121,12 @@ impl Pass<'_> {
     }
 
     /// Whether the letters that begin with this one are left to the next run.
-    fn defers(&mut self, letter: &Letter) -> bool {
-        let at = (self.partition, letter.record.offset);
-        let is_late = *self.first.get_or_insert(at) != at
+    fn is_deferred(&mut self, letter: &Letter) -> bool {
+        let position = (self.partition, letter.record.offset);
+        let is_late = *self.first.get_or_insert(position) != position
             && self.options.deadline.is_some_and(|deadline| deadline <= Instant::now());
         if is_late {
-            self.report.rest = Some(self.report.rest.map_or(at, |rest| rest.min(at)));
+            self.report.rest = Some(self.report.rest.map_or(position, |rest| rest.min(position)));
         }
         is_late
     }
@@ -137,25 +137,25 @@ impl Pass<'_> {
         if attempt.step() != Step::Validate {
             return Ok(());
         }
-        let letters = self.open_letters(log, attempt.intent()).await?;
+        let letters = self.unfinished_letters(log, attempt.intent()).await?;
         let resolved = match letters.is_empty() {
             true => Vec::new(),
             false => self.sources.resolve(&attempt.intent().target, &letters).await?,
         };
         let valid =
-            letters.iter().zip(resolved).filter_map(|(letter, found)| Some((letter, found.ok()?)));
+            letters.iter().zip(resolved).filter_map(|(letter, record)| Some((letter, record.ok()?)));
         let valid = Vec::from_iter(valid);
-        attempt.validated(|at| valid.iter().any(|(letter, _)| letter.record.offset == at));
+        attempt.validated(|offset| valid.iter().any(|(letter, _)| letter.record.offset == offset));
         self.advance(&mut attempt, &valid).await.map(drop)
     }
 
     /// The letters of an intent that are not done, and still have its target.
-    async fn open_letters(&self, log: &Log, intent: &Intent) -> Result<Vec<Letter>, Error> {
+    async fn unfinished_letters(&self, log: &Log, intent: &Intent) -> Result<Vec<Letter>, Error> {
         let mut letters = Vec::new();
         for stored in
             log.records(intent.letters().iter().copied().collect_tree(), true).await?.into_values()
         {
-            if let Some(letter) = Letter::of(&self.of.group, stored)
+            if let Some(letter) = Letter::of(&self.dead_letters.group, stored)
                 && self.done.next_open(letter.record.offset) == letter.record.offset
                 && self.target(&letter).await?.as_ref() == Some(&intent.target)
             {
@@ -169,15 +169,15 @@ impl Pass<'_> {
     async fn advance(
         &mut self,
         attempt: &mut Attempt,
-        letters: &[(&Letter, Stored)],
+        letters: &[(&Letter, StoredRecord)],
     ) -> Result<Option<Refusal>, Stopped> {
-        let cluster = &self.of.cluster;
+        let cluster = &self.dead_letters.cluster;
         let mut refusal = None;
         loop {
             match attempt.step() {
                 Step::Search => {
-                    let found = batch::search(cluster, attempt.intent()).await?;
-                    attempt.searched(found, &mut self.done);
+                    let record_count = batch::search(cluster, attempt.intent()).await?;
+                    attempt.searched(record_count, &mut self.done);
                 }
                 Step::Announce => {
                     self.ledger.announce(self.partition, &self.done, attempt.intent()).await?;
@@ -207,12 +207,12 @@ impl Pass<'_> {
     /// The partition that a letter goes back to, or `None` if the group does not consume its topic.
     async fn target(&self, letter: &Letter) -> Result<Option<TopicPartition>, Error> {
         let (name, partition) = &letter.source;
-        if !self.of.sources.contains(name) {
+        if !self.dead_letters.sources.contains(name) {
             return Ok(None);
         }
-        let topic = match self.of.cluster.topic(name) {
+        let topic = match self.dead_letters.cluster.topic(name) {
             Some(topic) => topic,
-            None => self.of.cluster.require_topic(name).await?,
+            None => self.dead_letters.cluster.require_topic(name).await?,
         };
         if topic.partition(*partition).is_some() {
             return Ok(Some(letter.source.clone()));
@@ -233,7 +233,7 @@ impl Pass<'_> {
         let mut size = 0;
         while count < CHUNK_LETTERS_MAX
             && size < 16 * BATCH_BYTES_MAX
-            && let Some(letter) = pending.next(&self.of.group, &mut self.done).await?
+            && let Some(letter) = pending.next(&self.dead_letters.group, &mut self.done).await?
         {
             if let Some(target) = self.target(&letter).await? {
                 (count, size) = (count + 1, size + bytes(&letter.record));
@@ -245,7 +245,7 @@ impl Pass<'_> {
             }
             // The topic may only look foreign, because ACLs hide it from the group's offsets too.
             if !self.report.foreign.contains_key(&letter.source.0)
-                && let Err(error) = self.of.cluster.require_topic(&letter.source.0).await
+                && let Err(error) = self.dead_letters.cluster.require_topic(&letter.source.0).await
                 && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
             {
                 return Err(error);
@@ -279,7 +279,7 @@ impl Pass<'_> {
                         ErrorCode::MessageTooLarge,
                         None,
                     ));
-                    self.count(letter, Err(Skip::Refused));
+                    self.count(letter, Err(SkipReason::Refused));
                 }
                 Ok(record) if !self.options.is_dry_run => valid.push((letter, record)),
                 outcome => self.count(letter, outcome.map(drop)),
@@ -288,21 +288,21 @@ impl Pass<'_> {
         // `batches` is a stack. A batch that is too large, or is refused as a whole, is halved.
         let mut batches = vec![valid];
         while let Some(mut batch) = batches.pop() {
-            if batch.first().is_none_or(|(letter, _)| self.defers(letter)) {
+            if batch.first().is_none_or(|(letter, _)| self.is_deferred(letter)) {
                 continue;
             }
             if batch.len() == 1
                 || batch.iter().map(|letter| bytes(&letter.1.0)).sum::<usize>() <= BATCH_BYTES_MAX
             {
-                let Some(Refusal { cause, culprits }) = self.write(target, &batch).await? else {
+                let Some(Refusal { cause, invalid_records }) = self.write(target, &batch).await? else {
                     continue;
                 };
                 let count = batch.len();
                 let mut indexes = 0..;
                 for (letter, _) in batch.extract_if(.., |_| {
-                    count == 1 || indexes.next().is_some_and(|at| culprits.contains(&at))
+                    count == 1 || indexes.next().is_some_and(|index| invalid_records.contains(&index))
                 }) {
-                    self.count(letter, Err(Skip::Refused));
+                    self.count(letter, Err(SkipReason::Refused));
                 }
                 if batch.len() < count {
                     self.report.refusal.get_or_insert(cause);
@@ -316,18 +316,18 @@ impl Pass<'_> {
     async fn write(
         &mut self,
         target: &TopicPartition,
-        batch: &[(&Letter, Stored)],
+        batch: &[(&Letter, StoredRecord)],
     ) -> Result<Option<Refusal>, Stopped> {
         let letters = batch.iter().map(|(letter, _)| letter.record.offset).collect();
         let producer = self.ledger.next_producer().await?;
-        let intent = batch::intend(&self.of.cluster, target, producer, letters).await?;
+        let intent = batch::build_intent(&self.dead_letters.cluster, target, producer, letters).await?;
         match self.advance(&mut Attempt::begin(intent), batch).await? {
-            Some(refusal) if refusal.is_overtaken() => Err(refusal.cause.into()),
+            Some(refusal) if refusal.is_superseded_by_later_run() => Err(refusal.cause.into()),
             refusal => Ok(refusal),
         }
     }
 
-    fn count(&mut self, letter: &Letter, outcome: Result<(), Skip>) {
+    fn count(&mut self, letter: &Letter, outcome: Result<(), SkipReason>) {
         let (topic, partition) = letter.source.clone();
         let row = self.report.rows.entry(letter.source.clone()).or_insert(Row {
             topic,
@@ -337,12 +337,12 @@ impl Pass<'_> {
         row.dead_letters += 1;
         match outcome {
             Ok(()) => row.sent += usize::from(!self.options.is_dry_run),
-            Err(Skip::Missing) => row.missing += 1,
-            Err(Skip::Uncommitted | Skip::Undecided) => row.uncommitted += 1,
-            Err(Skip::Superseded) => row.superseded += 1,
-            Err(Skip::Refused) => row.refused += 1,
+            Err(SkipReason::Missing) => row.missing += 1,
+            Err(SkipReason::Uncommitted | SkipReason::Undecided) => row.uncommitted += 1,
+            Err(SkipReason::Superseded) => row.superseded += 1,
+            Err(SkipReason::Refused) => row.refused += 1,
         }
-        if outcome.is_ok() || (self.options.discards && outcome != Err(Skip::Undecided)) {
+        if outcome.is_ok() || (self.options.discards && outcome != Err(SkipReason::Undecided)) {
             self.done.add(letter.record.offset..letter.record.offset.next());
         }
     }

@@ -1,8 +1,8 @@
 //! Finds the records that dead letters stand for, and whether their topic should have them again.
 
-use super::Skip;
+use super::SkipReason;
 use super::letters::Letter;
-use super::log::{Log, Stored};
+use super::log::{Log, StoredRecord};
 use crate::admin::{Resource, TopicPartition};
 use crate::consumer::Isolation;
 use crate::{Admin, Cluster, Error, bulk};
@@ -29,7 +29,7 @@ fn hash(key: &[u8]) -> u64 {
 fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
     let (_, partition) = letter.source;
     let has_offset = |ancestor: &&Ancestor| {
-        let end = usize::try_from(partition).ok().and_then(|at| ancestor.ends.get(at));
+        let end = usize::try_from(partition).ok().and_then(|index| ancestor.ends.get(index));
         ancestor.ends.is_empty() || end.is_some_and(|end| letter.source_offset < *end)
     };
     ancestors
@@ -40,7 +40,7 @@ fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
 
 /// The last record of each key in a part of a log: its offset, and whether it is a tombstone.
 #[derive(Default)]
-struct Latest {
+struct LatestByKey {
     offsets: Option<Range<Offset>>,
     by_key: BTreeMap<u64, (Offset, bool)>,
 }
@@ -50,7 +50,7 @@ pub(super) struct Sources {
     cluster: Arc<Cluster>,
     /// Whether records that are not valid are sent too.
     forces: bool,
-    latest: BTreeMap<TopicPartition, Latest>,
+    latest: BTreeMap<TopicPartition, LatestByKey>,
 }
 
 impl Sources {
@@ -83,7 +83,7 @@ impl Sources {
         &mut self,
         target: &TopicPartition,
         letters: &[Letter],
-    ) -> Result<Vec<Result<Stored, Skip>>, Error> {
+    ) -> Result<Vec<Result<StoredRecord, SkipReason>>, Error> {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
         let has_id =
             |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
@@ -100,41 +100,41 @@ impl Sources {
         let mut wanted: BTreeSet<_> =
             letters.iter().map(|letter| letter.source_offset).collect_tree();
         let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
-        let whole = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
+        let uncommitted_log = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
         let mut committed = log.records(wanted.clone(), true).await?;
         // Another producer's open transaction hides the records after it.
         committed.extend(
-            whole.records(wanted.range(log.offsets().end..).copied().collect_tree(), false).await?,
+            uncommitted_log.records(wanted.range(log.offsets().end..).copied().collect_tree(), false).await?,
         );
         wanted.retain(|offset| !committed.contains_key(offset));
-        let uncommitted = whole.records(wanted, true).await?;
+        let uncommitted = uncommitted_log.records(wanted, true).await?;
         // Each record comes with the offset from which another record of its key supersedes it.
         let resolve = |letter: &Letter| {
-            let at = letter.source_offset;
+            let offset = letter.source_offset;
             let is_same_topic = has_id(letter) || inherits(&ancestors, letter);
-            let is_it = |(found, _): &&Stored| {
+            let is_source_record = |(original, _): &&StoredRecord| {
                 let is_copy =
-                    (&found.key, &found.value) == (&letter.record.key, &letter.record.value);
+                    (&original.key, &original.value) == (&letter.record.key, &letter.record.value);
                 letter.source == *target && if letter.has_copy() { is_copy } else { is_same_topic }
             };
-            let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
-            let skip_reason = match found {
-                Some(_) if committed.contains_key(&at) => None,
-                Some(_) if at >= log.offsets().end => Some(Skip::Undecided),
-                Some(_) => Some(Skip::Uncommitted),
-                None if !letter.has_copy() => return Err(Skip::Missing),
-                None if letter.was_uncommitted => Some(Skip::Uncommitted),
+            let original = committed.get(&offset).or(uncommitted.get(&offset)).filter(is_source_record);
+            let skip_reason = match original {
+                Some(_) if committed.contains_key(&offset) => None,
+                Some(_) if offset >= log.offsets().end => Some(SkipReason::Undecided),
+                Some(_) => Some(SkipReason::Uncommitted),
+                None if !letter.has_copy() => return Err(SkipReason::Missing),
+                None if letter.was_uncommitted => Some(SkipReason::Uncommitted),
                 // The record is gone, perhaps by compaction, and its key's tombstone may be too.
                 None => is_compacted
-                    .unwrap_or(is_same_topic && log.offsets().contains(&at))
-                    .then_some(Skip::Superseded),
+                    .unwrap_or(is_same_topic && log.offsets().contains(&offset))
+                    .then_some(SkipReason::Superseded),
             };
             if let Some(skip) = skip_reason.filter(|_| !self.forces) {
                 return Err(skip);
             }
-            Ok(found.map_or_else(
+            Ok(original.map_or_else(
                 || ((letter.record.clone(), letter.compression), Offset::ZERO),
-                |original| (original.clone(), at.next()),
+                |stored| (stored.clone(), offset.next()),
             ))
         };
         let mut all: Vec<_> = letters.iter().map(resolve).collect();
@@ -147,19 +147,19 @@ impl Sources {
             keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
         {
             let wanted = keys.iter().map(|key| key.1).collect_tree();
-            let latest = self.read_keys(target, [&log, &whole], from, &wanted).await?;
-            for one in &mut all {
-                if let Ok(((record, _), from)) = one
-                    && let Some(&(at, is_tombstone)) =
+            let latest = self.read_keys(target, [&log, &uncommitted_log], from, &wanted).await?;
+            for resolved in &mut all {
+                if let Ok(((record, _), from)) = resolved
+                    && let Some(&(offset, is_tombstone)) =
                         record.key.as_ref().and_then(|key| latest.by_key.get(&hash(key)))
-                    && at >= *from
+                    && offset >= *from
                     && (is_tombstone || is_compacted.is_some())
                 {
-                    *one = Err(Skip::Superseded);
+                    *resolved = Err(SkipReason::Superseded);
                 }
             }
         }
-        Ok(all.into_iter().map(|one| one.map(|(stored, _)| stored)).collect())
+        Ok(all.into_iter().map(|resolved| resolved.map(|(stored, _)| stored)).collect())
     }
 
     /// Reads up to the end of the log, where undecided records count too. The result
@@ -167,17 +167,17 @@ impl Sources {
     async fn read_keys(
         &mut self,
         target: &TopicPartition,
-        [log, whole]: [&Log; 2],
+        [log, uncommitted_log]: [&Log; 2],
         from: Offset,
         wanted: &BTreeSet<u64>,
-    ) -> Result<&Latest, Error> {
+    ) -> Result<&LatestByKey, Error> {
         if self.latest.values().map(|latest| latest.by_key.len()).sum::<usize>() >= KEYS_MAX {
             self.latest.clear();
         }
         let latest = self.latest.entry(target.clone()).or_default();
         let known =
             latest.offsets.take().filter(|offsets| offsets.start <= from).unwrap_or(from..from);
-        for (part, start) in [(log, known.end), (whole, log.offsets().end)] {
+        for (part, start) in [(log, known.end), (uncommitted_log, log.offsets().end)] {
             let mut consumer = part.consumer(start).await?;
             while let Some(batch) = consumer.next().await? {
                 for record in batch {

@@ -79,7 +79,7 @@ impl Commit {
 
 /// Consecutive offsets with one type. The first offset is its key.
 #[derive(Debug, Clone, Copy)]
-struct Range {
+struct AckRange {
     last: i64,
     wire_type: i8,
     /// Set if the application made the acknowledgement and expects its outcome. Such a range has a
@@ -89,24 +89,24 @@ struct Range {
 
 /// The acknowledgements of one request.
 #[derive(Debug, Default)]
-pub(super) struct Pending(BTreeMap<Partition, BTreeMap<i64, Range>>);
+pub(super) struct Pending(BTreeMap<Partition, BTreeMap<i64, AckRange>>);
 
 impl Pending {
     pub(super) fn add(&mut self, partition: Partition, offset: Offset, kind: AckKind) {
-        let range = Range { last: offset.0, wire_type: kind.to_i8(), kind: Some(kind) };
+        let range = AckRange { last: offset.0, wire_type: kind.to_i8(), kind: Some(kind) };
         self.0.entry(partition).or_default().insert(offset.0, range);
     }
 
     /// Renews a record that the application has not seen.
     pub(super) fn add_prefetched(&mut self, partition: Partition, offset: Offset) {
-        let range = Range { last: offset.0, wire_type: AckKind::Renew.to_i8(), kind: None };
+        let range = AckRange { last: offset.0, wire_type: AckKind::Renew.to_i8(), kind: None };
         self.0.entry(partition).or_default().entry(offset.0).or_insert(range);
     }
 
     /// Acknowledges offsets without a record as a gap, or releases those that could not be read.
     pub(super) fn add_missing(&mut self, partition: &Partition, span: (i64, i64), is_gap: bool) {
         let wire_type = if is_gap { GAP } else { AckKind::Release.to_i8() };
-        let range = Range { last: span.1, wire_type, kind: None };
+        let range = AckRange { last: span.1, wire_type, kind: None };
         self.0.entry(partition.clone()).or_default().insert(span.0, range);
     }
 
@@ -130,7 +130,7 @@ impl Pending {
 
     /// First offset, last offset and type, ascending, with neighbours of one type merged.
     pub(super) fn batches(&self) -> BTreeMap<Partition, Vec<(i64, i64, i8)>> {
-        let merge = |ranges: &BTreeMap<i64, Range>| {
+        let merge = |ranges: &BTreeMap<i64, AckRange>| {
             let mut batches: Vec<(i64, i64, i8)> = Vec::new();
             for (&first, range) in ranges {
                 match batches.last_mut() {
@@ -156,7 +156,7 @@ pub(super) struct Outcomes {
 }
 
 impl Outcomes {
-    pub(super) fn settle(
+    pub(super) fn record_results(
         &mut self,
         acks: Pending,
         outcome: impl Fn(&Partition) -> Result<(), Error>,
@@ -223,7 +223,7 @@ mod tests {
         pending.add(partition(1), Offset(7), AckKind::Release);
         pending.add_missing(&partition(1), (8, 9), true);
         let mut outcomes = Outcomes::default();
-        outcomes.settle(
+        outcomes.record_results(
             pending,
             |partition| if partition.index == 0 { Ok(()) } else { Err(Error::Closed) },
         );

@@ -12,7 +12,7 @@ use purlin_base::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::TopicId;
+use purlin_base::types::{PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const UNASSIGNED_MS: u64 = 50;
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
-type Assignment = Arc<BTreeSet<(TopicId, i32)>>;
+type Assignment = Arc<BTreeSet<PartitionId>>;
 
 #[derive(Debug, Default)]
 struct ShareMemberStatus {
@@ -71,7 +71,7 @@ impl Membership {
             is_in_sync: false,
             interval: Duration::from_secs(5),
         };
-        heartbeats.beat().await?;
+        heartbeats.heartbeat().await?;
         let (stop, stopped) = shutdown::channel();
         drop(spawn::spawn("client-share-heartbeats", heartbeats.run(stopped)));
         Ok(Self { id, shared, stop })
@@ -94,9 +94,9 @@ impl Membership {
             member_epoch: EPOCH_LEAVE,
             ..ShareGroupHeartbeatRequest::default()
         };
-        let left =
+        let leaving =
             coordinator.call("leaving", &request, 1..=i16::MAX, |response| response.error_code);
-        left.await.map(drop)
+        leaving.await.map(drop)
     }
 }
 
@@ -114,13 +114,13 @@ struct Heartbeats {
 impl Heartbeats {
     async fn run(mut self, mut stopped: Shutdown) {
         let beating = async {
-            let mut early = Backoff::between(UNASSIGNED_MS, u64::MAX);
+            let mut unassigned_backoff = Backoff::between(UNASSIGNED_MS, u64::MAX);
             loop {
                 let is_assigned = !self.shared.status().assignment.is_empty();
-                let soon = early.step().min(self.interval);
-                tokio::time::sleep(if is_assigned { self.interval } else { soon }).await;
+                let short_wait = unassigned_backoff.step().min(self.interval);
+                tokio::time::sleep(if is_assigned { self.interval } else { short_wait }).await;
                 // Heartbeats go on after a refusal, which can end, as when an ACL is added.
-                let error = self.beat().await.err();
+                let error = self.heartbeat().await.err();
                 self.shared.status().error = error;
             }
         };
@@ -132,7 +132,7 @@ impl Heartbeats {
     }
 
     /// One heartbeat, retried through failovers and fencing.
-    async fn beat(&mut self) -> Result<(), Error> {
+    async fn heartbeat(&mut self) -> Result<(), Error> {
         use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
         let mut retry = Retry::new(self.shared.coordinator.cluster.backoff(), self.timeout);
         loop {
@@ -174,7 +174,7 @@ impl Heartbeats {
         }
         if let Some(assignment) = &response.assignment {
             let all = assignment.topic_partitions.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
+                topic.partitions.iter().map(|partition| PartitionId::new(topic.topic_id, *partition))
             });
             self.shared.status().assignment = Arc::new(all.collect_tree());
         }

@@ -31,8 +31,8 @@ use membership::Membership;
 use purlin_base::env::spawn;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{NodeId, TopicId};
-use requests::{Caller, Purpose, Request, Response};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
+use requests::{Requester, Purpose, Request, Response};
 use session::Session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -114,14 +114,18 @@ pub struct Lock {
     expires: Instant,
 }
 
-type PartitionId = (TopicId, i32);
-
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition {
     topic_id: TopicId,
     index: i32,
     topic: Arc<str>,
+}
+
+impl Partition {
+    fn id(&self) -> PartitionId {
+        PartitionId::new(self.topic_id, PartitionIndex(self.index))
+    }
 }
 
 impl ShareRecord {
@@ -138,7 +142,7 @@ enum Event {
 /// A member of a share group. Dropping it releases its records, but only [`Self::close`] sends
 /// pending acknowledgements and leaves the group at once.
 pub struct ShareConsumer {
-    caller: Arc<Caller>,
+    requester: Arc<Requester>,
     options: ShareOptions,
     membership: Membership,
     sessions: BTreeMap<NodeId, Session>,
@@ -182,7 +186,7 @@ impl ShareConsumer {
         let group = options.group.as_str().into();
         let member = membership.id.clone();
         Ok(Self {
-            caller: Arc::new(Caller { cluster, group, member }),
+            requester: Arc::new(Requester { cluster, group, member }),
             options,
             membership,
             sessions: BTreeMap::new(),
@@ -209,7 +213,7 @@ impl ShareConsumer {
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         let known = self.assigned().into_iter().filter_map(Result::ok);
-        let mut all: Vec<_> = known.map(|(one, _)| (one.topic.to_string(), one.index)).collect();
+        let mut all: Vec<_> = known.map(|(partition, _)| (partition.topic.to_string(), partition.index)).collect();
         all.sort_dyn();
         all
     }
@@ -290,7 +294,7 @@ impl ShareConsumer {
             None => {
                 let mut lost = Pending::default();
                 lost.add(record.topic_partition(), record.offset, kind);
-                self.outcomes.settle(lost, |_| Err(session_lost(record.lock.node)));
+                self.outcomes.record_results(lost, |_| Err(session_lost(record.lock.node)));
             }
         }
     }
@@ -339,13 +343,15 @@ impl ShareConsumer {
 
     /// Each assigned partition with its leader; or its id, if the metadata lacks it.
     fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), PartitionId>> {
-        let infos = self.options.topics.iter().filter_map(|name| self.caller.cluster.topic(name));
+        let infos = self.options.topics.iter().filter_map(|name| self.requester.cluster.topic(name));
         let topics: BTreeMap<_, _> = infos
             .map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info)))
             .collect_tree();
-        let find = |&(topic_id, index): &PartitionId| {
-            let (topic, info) = topics.get(&topic_id).ok_or((topic_id, index))?;
-            let leader = info.partition(index).ok_or((topic_id, index))?.leader;
+        let find = |&id: &PartitionId| {
+            let topic_id = id.topic_id;
+            let index = id.partition.0;
+            let (topic, info) = topics.get(&topic_id).ok_or(id)?;
+            let leader = info.partition(index).ok_or(id)?.leader;
             Ok((Partition { topic_id, index, topic: topic.clone() }, leader))
         };
         self.membership.assignment().iter().map(find).collect()
@@ -360,8 +366,9 @@ impl ShareConsumer {
                 Ok((partition, Some(leader))) => {
                     by_leader.entry(leader).or_default().insert(partition);
                 }
-                Ok((Partition { topic_id, index, topic }, None)) => {
-                    self.note_failure((topic_id, index), &format!("{topic}-{index} has no leader"));
+                Ok((partition, None)) => {
+                    let Partition { topic, index, .. } = &partition;
+                    self.note_failure(partition.id(), &format!("{topic}-{index} has no leader"));
                 }
                 Err(id) => self.note_failure(id, &"an assigned partition is not in the metadata"),
             }
@@ -376,7 +383,7 @@ impl ShareConsumer {
                 self.send(node, Purpose::Fetch { wanted, limits: (&self.options).into() });
             }
         }
-        if (self.wants_metadata || self.caller.cluster.is_stale()) && !self.is_refreshing {
+        if (self.wants_metadata || self.requester.cluster.is_stale()) && !self.is_refreshing {
             self.refresh();
         }
     }
@@ -405,7 +412,7 @@ impl ShareConsumer {
     fn send(&mut self, node: NodeId, purpose: Purpose) {
         let Some(session) = self.sessions.get_mut(&node) else { return };
         let request: Request = session.begin(node, purpose);
-        let task = spawn::spawn("client-share", request.send(self.caller.clone()));
+        let task = spawn::spawn("client-share", request.send(self.requester.clone()));
         let event = move |done: Result<_, _>| {
             Event::Responded(node, done.ok().flatten().unwrap_or(Err(Error::Closed)))
         };
@@ -414,7 +421,7 @@ impl ShareConsumer {
 
     fn refresh(&mut self) {
         (self.wants_metadata, self.is_refreshing) = (false, true);
-        let cluster = self.caller.cluster.clone();
+        let cluster = self.requester.cluster.clone();
         let topics = self.options.topics.clone();
         let refresh = async move {
             // Bounds the rate while a partition has no leader.
@@ -473,11 +480,11 @@ impl ShareConsumer {
                 record.lock.expires = expires;
             }
         }
-        self.outcomes.settle(sent.acks, outcome);
+        self.outcomes.record_results(sent.acks, outcome);
         let mut errors = Vec::new();
         for partition in sent.fetched {
             let topic_id = partition.topic_id;
-            let id = (partition.topic_id, partition.index);
+            let id = partition.id();
             match partitions.remove(&partition).map(|response| response.fetched) {
                 Some(Ok(acquired)) => {
                     let session_id = session.id;
@@ -499,7 +506,7 @@ impl ShareConsumer {
             }
         }
         if !errors.is_empty() {
-            session.back_off(self.caller.cluster.backoff().step());
+            session.back_off(self.requester.cluster.backoff().step());
         }
         for (partition, error) in errors {
             self.fail(&partition, error);
@@ -510,19 +517,19 @@ impl ShareConsumer {
     fn end_session(&mut self, node: NodeId, error: &Error) -> BTreeSet<Partition> {
         self.sessions_opened += 1;
         let mut next = Session::new(self.sessions_opened);
-        next.back_off(self.caller.cluster.backoff().step());
+        next.back_off(self.requester.cluster.backoff().step());
         let Some(ended) = self.sessions.insert(node, next) else { return BTreeSet::new() };
         self.ready.retain(|record| record.lock.node != node);
         let (pending, sent) = ended.end();
-        self.outcomes.settle(pending, |_| Err(session_lost(node)));
+        self.outcomes.record_results(pending, |_| Err(session_lost(node)));
         let Some(sent) = sent else { return BTreeSet::new() };
-        self.outcomes.settle(sent.acks, |_| Err(error.clone()));
+        self.outcomes.record_results(sent.acks, |_| Err(error.clone()));
         sent.fetched
     }
 
     fn fail(&mut self, partition: &Partition, error: Error) {
         if is_transient(&error) {
-            self.note_failure((partition.topic_id, partition.index), &error);
+            self.note_failure(partition.id(), &error);
         } else {
             self.error.get_or_insert(error);
         }

@@ -13,7 +13,7 @@ use purlin_base::protocol::messages::share_fetch::{
     ShareForgottenTopic, ShareLeader,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,9 @@ use tokio::time::Instant;
 /// The first version with renewals (KIP-1222).
 const RENEW_VERSION: i16 = 2;
 
-/// Who sends the requests.
+/// The cluster, group and member on whose behalf the requests are sent.
 #[derive(Debug)]
-pub(super) struct Caller {
+pub(super) struct Requester {
     pub(super) cluster: Arc<Cluster>,
     pub(super) group: Str,
     pub(super) member: Str,
@@ -64,7 +64,7 @@ pub(super) struct Request {
     pub(super) epoch: i32,
     pub(super) purpose: Purpose,
     /// Partitions that join the session or have acknowledgements: first offset, last offset, type.
-    pub(super) named: BTreeMap<Partition, Vec<(i64, i64, i8)>>,
+    pub(super) listed_partitions: BTreeMap<Partition, Vec<(i64, i64, i8)>>,
     pub(super) forgotten: Vec<Partition>,
     pub(super) renews: bool,
 }
@@ -87,8 +87,8 @@ pub(super) struct PartitionResponse {
 
 impl Request {
     /// Sends the request, connecting first if needed. An error ends the session.
-    pub(super) async fn send(self, caller: Arc<Caller>) -> Result<Response, Error> {
-        let cluster = &caller.cluster;
+    pub(super) async fn send(self, requester: Arc<Requester>) -> Result<Response, Error> {
+        let cluster = &requester.cluster;
         let connection = match &self.connection {
             Some(open) => open.clone(),
             None => {
@@ -101,8 +101,8 @@ impl Request {
         };
         let response = async {
             match &self.purpose {
-                Purpose::Fetch { limits, .. } => self.fetch(&caller, &connection, *limits).await,
-                _ => self.acknowledge(&caller, &connection).await,
+                Purpose::Fetch { limits, .. } => self.fetch(&requester, &connection, *limits).await,
+                _ => self.acknowledge(&requester, &connection).await,
             }
         };
         let topics = || self.partitions().map(|partition| &*partition.topic).collect();
@@ -115,12 +115,12 @@ impl Request {
             Purpose::Fetch { wanted, .. } => Some(wanted),
             _ => None,
         };
-        wanted.into_iter().flatten().chain(self.named.keys())
+        wanted.into_iter().flatten().chain(self.listed_partitions.keys())
     }
 
-    fn by_id(&self) -> BTreeMap<(TopicId, i32), &Partition> {
+    fn by_id(&self) -> BTreeMap<PartitionId, &Partition> {
         self.partitions()
-            .map(|partition| ((partition.topic_id, partition.index), partition))
+            .map(|partition| (partition.id(), partition))
             .collect_tree()
     }
 
@@ -136,7 +136,7 @@ impl Request {
             ..Default::default()
         };
         let mut topics: BTreeMap<TopicId, Vec<T>> = BTreeMap::new();
-        for (partition, batches) in &self.named {
+        for (partition, batches) in &self.listed_partitions {
             let entry = entry(PartitionIndex(partition.index), batches.iter().map(batch).collect());
             topics.entry(partition.topic_id).or_default().push(entry);
         }
@@ -145,7 +145,7 @@ impl Request {
 
     async fn fetch(
         &self,
-        caller: &Caller,
+        requester: &Requester,
         connection: &Connection,
         limits: FetchLimits,
     ) -> Result<Response, Error> {
@@ -166,8 +166,8 @@ impl Request {
         };
         let forgotten = self.forgotten.chunk_by(|a, b| a.topic_id == b.topic_id);
         let request = ShareFetchRequest {
-            group_id: Some(caller.group.clone()),
-            member_id: Some(caller.member.clone()),
+            group_id: Some(requester.group.clone()),
+            member_id: Some(requester.member.clone()),
             share_session_epoch: self.epoch,
             max_wait_ms: limits.wait_ms,
             min_bytes: 1,
@@ -179,31 +179,31 @@ impl Request {
             forgotten_topics_data: forgotten.map(forget).collect(),
             ..Default::default()
         };
-        let slack_ms = caller.cluster.options().request_timeout_ms;
+        let slack_ms = requester.cluster.options().request_timeout_ms;
         let timeout = duration(limits.wait_ms) + Duration::from_millis(slack_ms);
         let response = connection.call_within(&request, timeout, i16::MAX).await?;
         let received = Instant::now();
-        self.check(caller, response.error_code, response.error_message.as_deref())?;
-        let known = self.by_id();
+        self.check(requester, response.error_code, response.error_message.as_deref())?;
+        let requested = self.by_id();
         let mut partitions = BTreeMap::new();
         for topic in response.responses {
-            for one in topic.partitions {
-                let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {
+            for row in topic.partitions {
+                let Some(&partition) = requested.get(&PartitionId::new(topic.topic_id, row.partition_index)) else {
                     continue;
                 };
-                caller.follow(partition, &one.current_leader);
-                let code = one.acknowledge_error_code;
-                let message = &one.acknowledge_error_message;
+                requester.learn_leader_hint(partition, &row.current_leader);
+                let code = row.acknowledge_error_code;
+                let message = &row.acknowledge_error_message;
                 let acknowledged = check("acknowledging in", partition, code, message.as_deref());
                 let span = |acquired: &AcquiredRecords| Span {
                     first: acquired.first_offset.0,
                     last: acquired.last_offset.0,
                     delivery_count: acquired.delivery_count,
                 };
-                let spans = one.acquired_records.iter().map(span).collect();
+                let spans = row.acquired_records.iter().map(span).collect();
                 let fetched =
-                    check("fetching from", partition, one.error_code, one.error_message.as_deref())
-                        .map(|()| Acquired { spans, batches: one.records });
+                    check("fetching from", partition, row.error_code, row.error_message.as_deref())
+                        .map(|()| Acquired { spans, batches: row.records });
                 partitions.insert(partition.clone(), PartitionResponse { acknowledged, fetched });
             }
         }
@@ -218,7 +218,7 @@ impl Request {
 
     async fn acknowledge(
         &self,
-        caller: &Caller,
+        requester: &Requester,
         connection: &Connection,
     ) -> Result<Response, Error> {
         let version = connection.version_of::<ShareAcknowledgeRequest>(i16::MAX);
@@ -238,8 +238,8 @@ impl Request {
             ..Default::default()
         };
         let request = ShareAcknowledgeRequest {
-            group_id: Some(caller.group.clone()),
-            member_id: Some(caller.member.clone()),
+            group_id: Some(requester.group.clone()),
+            member_id: Some(requester.member.clone()),
             share_session_epoch: self.epoch,
             is_renew_ack: self.renews,
             topics: topics.into_iter().map(topic).collect(),
@@ -247,17 +247,17 @@ impl Request {
         };
         let response = connection.call(&request).await?;
         let received = Instant::now();
-        self.check(caller, response.error_code, response.error_message.as_deref())?;
-        let known = self.by_id();
+        self.check(requester, response.error_code, response.error_message.as_deref())?;
+        let requested = self.by_id();
         let mut partitions = BTreeMap::new();
         for topic in &response.responses {
-            for one in &topic.partitions {
-                let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {
+            for row in &topic.partitions {
+                let Some(&partition) = requested.get(&PartitionId::new(topic.topic_id, row.partition_index)) else {
                     continue;
                 };
-                caller.follow(partition, &one.current_leader);
-                let message = one.error_message.as_deref();
-                let acknowledged = check("acknowledging in", partition, one.error_code, message);
+                requester.learn_leader_hint(partition, &row.current_leader);
+                let message = row.error_message.as_deref();
+                let acknowledged = check("acknowledging in", partition, row.error_code, message);
                 let fetched = Ok(Acquired::default());
                 partitions.insert(partition.clone(), PartitionResponse { acknowledged, fetched });
             }
@@ -271,16 +271,16 @@ impl Request {
         })
     }
 
-    fn check(&self, caller: &Caller, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
+    fn check(&self, requester: &Requester, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
         bulk::check(code, message, || {
-            format!("the session of share group '{}' on broker {}", caller.group, self.node)
+            format!("the session of share group '{}' on broker {}", requester.group, self.node)
         })
     }
 }
 
-impl Caller {
-    /// Takes a broker's hint at a new leader (KIP-951). Only a newer epoch counts, so an unset hint does not.
-    fn follow(&self, partition: &Partition, hint: &ShareLeader) {
+impl Requester {
+    /// Takes a broker's hint at a new leader (KIP-951). A hint without a leader epoch is ignored.
+    fn learn_leader_hint(&self, partition: &Partition, hint: &ShareLeader) {
         if hint.leader_epoch.0 > 0 {
             let leader = (hint.leader_id, hint.leader_epoch);
             self.cluster.learn_leader(&partition.topic, partition.index, leader, None);
@@ -289,12 +289,12 @@ impl Caller {
 }
 
 fn check(
-    doing: &str,
+    action: &str,
     partition: &Partition,
     code: ErrorCode,
     message: Option<&str>,
 ) -> Result<(), Error> {
-    bulk::check(code, message, || format!("{doing} {}-{}", partition.topic, partition.index))
+    bulk::check(code, message, || format!("{action} {}-{}", partition.topic, partition.index))
 }
 
 fn duration(ms: i32) -> Duration {

@@ -24,14 +24,14 @@ pub(super) struct Session {
     /// The partitions in the session, from which the broker fetches.
     partitions: BTreeSet<Partition>,
     pub(super) pending: Pending,
-    in_flight: Option<Sent>,
+    in_flight: Option<InFlightRequest>,
     /// No fetch starts before this.
     not_before: Instant,
 }
 
 /// A request that awaits its response.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct InFlightRequest {
     pub(super) at: Instant,
     pub(super) acks: Pending,
     pub(super) fetched: BTreeSet<Partition>,
@@ -85,13 +85,13 @@ impl Session {
     /// The next request. [`Self::finish`] or [`Self::end`] must follow.
     pub(super) fn begin(&mut self, node: NodeId, purpose: Purpose) -> Request {
         let acks = std::mem::take(&mut self.pending);
-        let mut named = acks.batches();
+        let mut listed_partitions = acks.batches();
         let mut forgotten = Vec::new();
         let mut fetched = BTreeSet::new();
         match &purpose {
             Purpose::Fetch { wanted, .. } => {
                 for added in wanted.difference(&self.partitions) {
-                    named.entry(added.clone()).or_default();
+                    listed_partitions.entry(added.clone()).or_default();
                 }
                 forgotten.extend(self.partitions.difference(wanted).cloned());
                 self.partitions.clone_from(wanted);
@@ -103,11 +103,11 @@ impl Session {
         let connection = self.connection.clone();
         let epoch = self.epoch;
         let renews = acks.has_renewals();
-        self.in_flight = Some(Sent { at: Instant::now(), acks, fetched });
-        Request { node, connection, epoch, purpose, named, forgotten, renews }
+        self.in_flight = Some(InFlightRequest { at: Instant::now(), acks, fetched });
+        Request { node, connection, epoch, purpose, listed_partitions, forgotten, renews }
     }
 
-    pub(super) fn finish(&mut self, connection: Connection, not_before: Instant) -> Sent {
+    pub(super) fn finish(&mut self, connection: Connection, not_before: Instant) -> InFlightRequest {
         self.connection = (self.epoch != EPOCH_CLOSE).then_some(connection);
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         self.not_before = self.not_before.max(not_before);
@@ -115,7 +115,7 @@ impl Session {
     }
 
     /// Ends the session. Returns the unsent acknowledgements, and the request in flight.
-    pub(super) fn end(mut self) -> (Pending, Option<Sent>) {
+    pub(super) fn end(mut self) -> (Pending, Option<InFlightRequest>) {
         (std::mem::take(&mut self.pending), self.in_flight.take())
     }
 }

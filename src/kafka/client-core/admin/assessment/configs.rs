@@ -12,41 +12,41 @@ use std::collections::BTreeMap;
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// Kafka's config source numbers. The lowest source that sets a value wins.
-const OF_TOPIC: i8 = 1;
-const OF_BROKER: i8 = 2;
-const OF_CLUSTER: i8 = 3;
-const OF_RELEASE: i8 = 5;
+const SOURCE_TOPIC: i8 = 1;
+const SOURCE_BROKER: i8 = 2;
+const SOURCE_CLUSTER: i8 = 3;
+const SOURCE_DEFAULT: i8 = 5;
 
 /// One config of a topic.
 #[derive(Debug, Default)]
-struct Layered {
+struct LayeredConfig {
     value: Option<String>,
     /// The values that are set, in order of precedence, as (source, name in that source, value).
     layers: Vec<(i8, String, String)>,
 }
 
-impl Layered {
+impl LayeredConfig {
     /// The value in force after `change` is applied to the source `precedence`.
     fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
         let is_changed =
-            |(at, name, _): &&(i8, String, String)| *at == precedence && name == change.name();
+            |(source, name, _): &&(i8, String, String)| *source == precedence && name == change.name();
         // Brokers append to what is set in the same source, or else to the release's default.
-        let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == OF_RELEASE);
+        let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == SOURCE_DEFAULT);
         let list = list.map_or("", |(.., value)| value.as_str());
-        let given = match change {
+        let new_value = match change {
             ConfigChange::Set(_, value) => Some(value.clone()),
             ConfigChange::Delete(_) => None,
-            ConfigChange::Append(_, more) => Some(format!("{list},{more}")),
-            ConfigChange::Subtract(_, less) => {
-                let stays = |entry: &&str| less.split(',').all(|gone| gone.trim() != entry.trim());
-                Some(Vec::from_iter(list.split(',').filter(stays)).join(","))
+            ConfigChange::Append(_, added) => Some(format!("{list},{added}")),
+            ConfigChange::Subtract(_, removed) => {
+                let is_kept = |entry: &&str| removed.split(',').all(|item| item.trim() != entry.trim());
+                Some(Vec::from_iter(list.split(',').filter(is_kept)).join(","))
             }
         };
         match self.layers.iter().find(|layer| !is_changed(layer)) {
-            Some((at, name, value)) if *at < precedence || given.is_none() => {
+            Some((source, name, value)) if *source < precedence || new_value.is_none() => {
                 Some(in_ms(name, value))
             }
-            _ => given,
+            _ => new_value,
         }
     }
 }
@@ -64,18 +64,18 @@ fn in_ms(name: &str, value: &str) -> String {
 /// Finds the change that affects one row of [`losses::CONFIGS`]: the topic's own config, or its
 /// default if `resource` is a broker.
 fn change_of<'c>(
-    (own, default): (&str, Option<&str>),
+    (topic_key, default): (&str, Option<&str>),
     resource: &Resource,
     changes: &'c [ConfigChange],
 ) -> Option<&'c ConfigChange> {
-    let name = if matches!(resource, Resource::Topic(_)) { own } else { default? };
+    let name = if matches!(resource, Resource::Topic(_)) { topic_key } else { default? };
     changes.iter().find(|change| change.name() == name)
 }
 
 #[derive(Debug)]
 pub(super) struct TopicConfigs {
     pub(super) name: String,
-    configs: BTreeMap<String, Layered>,
+    configs: BTreeMap<String, LayeredConfig>,
 }
 
 impl TopicConfigs {
@@ -98,13 +98,13 @@ impl TopicConfigs {
 
     pub(super) fn losses(&self, resource: &Resource, changes: &[ConfigChange]) -> Vec<Loss> {
         let precedence = match resource {
-            Resource::Topic(_) => OF_TOPIC,
-            Resource::Broker(Some(_)) => OF_BROKER,
-            Resource::Broker(None) => OF_CLUSTER,
+            Resource::Topic(_) => SOURCE_TOPIC,
+            Resource::Broker(Some(_)) => SOURCE_BROKER,
+            Resource::Broker(None) => SOURCE_CLUSTER,
         };
-        let unset = Layered::default();
+        let unset = LayeredConfig::default();
         let after = |config: &str| {
-            let row = losses::CONFIGS.into_iter().find(|(own, _)| *own == config)?;
+            let row = losses::CONFIGS.into_iter().find(|(topic_key, _)| *topic_key == config)?;
             match change_of(row, resource, changes) {
                 Some(change) => {
                     self.configs.get(config).unwrap_or(&unset).after(precedence, change)
@@ -118,7 +118,7 @@ impl TopicConfigs {
 
 impl Assessor<'_> {
     /// The configs of the topics that may keep less after these changes.
-    pub(super) async fn configs_under(
+    pub(super) async fn affected_configs(
         self,
         resource: &Resource,
         changes: &[ConfigChange],
@@ -136,9 +136,9 @@ impl Assessor<'_> {
     /// What the topic would have for each of [`losses::CONFIGS`] without a value of its own.
     pub async fn defaults(self, topic: &str) -> Result<BTreeMap<String, String>, Error> {
         let mut defaults = BTreeMap::new();
-        for (name, layered) in self.configs(&[topic]).await?.into_iter().flat_map(|one| one.configs)
+        for (name, layered) in self.configs(&[topic]).await?.into_iter().flat_map(|topic_configs| topic_configs.configs)
         {
-            let value = layered.after(OF_TOPIC, &ConfigChange::Delete(name.clone()));
+            let value = layered.after(SOURCE_TOPIC, &ConfigChange::Delete(name.clone()));
             defaults.extend(value.map(|value| (name, value)));
         }
         Ok(defaults)
@@ -147,9 +147,9 @@ impl Assessor<'_> {
     /// Reads the topics' configs, leaving out topics that are gone or that the user may not
     /// describe.
     pub(super) async fn configs(self, topics: &[&str]) -> Result<Vec<TopicConfigs>, Error> {
-        let mut keys = losses::CONFIGS.map(|(own, _)| own).to_vec();
+        let mut keys = losses::CONFIGS.map(|(topic_key, _)| topic_key).to_vec();
         keys.extend([PROTECTION_CONFIG, RESTORE_CONFIG, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG]);
-        let mut found = Vec::new();
+        let mut described = Vec::new();
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
             let mut request = describe_configs(TOPIC_RESOURCE, topics, Some(&keys));
             request.include_synonyms = true;
@@ -157,17 +157,17 @@ impl Assessor<'_> {
             for result in results.iter().filter(|result| result.error_code.is_ok()) {
                 let mut configs = BTreeMap::new();
                 for config in &result.configs {
-                    let layers = config.synonyms.iter().filter_map(|one| {
-                        Some((one.source, one.name.to_string(), one.value.as_ref()?.to_string()))
+                    let layers = config.synonyms.iter().filter_map(|synonym| {
+                        Some((synonym.source, synonym.name.to_string(), synonym.value.as_ref()?.to_string()))
                     });
                     let value = config.value.as_ref().map(ToString::to_string);
-                    let layered = Layered { value, layers: layers.collect() };
+                    let layered = LayeredConfig { value, layers: layers.collect() };
                     configs.insert(config.name.to_string(), layered);
                 }
-                found.push(TopicConfigs { name: result.resource_name.to_string(), configs });
+                described.push(TopicConfigs { name: result.resource_name.to_string(), configs });
             }
         }
-        Ok(found)
+        Ok(described)
     }
 }
 
@@ -178,27 +178,27 @@ mod tests {
 
     fn after(layers: &[(i8, &str, &str)], precedence: i8, change: &ConfigChange) -> Option<String> {
         let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
-        Layered { value: None, layers: layers.iter().map(own).collect() }.after(precedence, change)
+        LayeredConfig { value: None, layers: layers.iter().map(own).collect() }.after(precedence, change)
     }
 
     #[test]
     fn a_change_counts_unless_a_nearer_place_overrides_it() {
         let all = [(1, "retention.ms", "-1"), (5, "log.retention.hours", "2")];
         let default = Set("log.retention.ms".into(), "5".into());
-        assert_eq!(after(&all, OF_CLUSTER, &default).as_deref(), Some("-1"));
-        assert_eq!(after(&all[1..], OF_CLUSTER, &default).as_deref(), Some("5"));
+        assert_eq!(after(&all, SOURCE_CLUSTER, &default).as_deref(), Some("-1"));
+        assert_eq!(after(&all[1..], SOURCE_CLUSTER, &default).as_deref(), Some("5"));
         let unset = Delete("retention.ms".into());
-        assert_eq!(after(&all, OF_TOPIC, &unset).as_deref(), Some("7200000"));
-        assert_eq!(after(&all[..1], OF_TOPIC, &unset), None);
+        assert_eq!(after(&all, SOURCE_TOPIC, &unset).as_deref(), Some("7200000"));
+        assert_eq!(after(&all[..1], SOURCE_TOPIC, &unset), None);
     }
 
     #[test]
     fn a_list_grows_and_shrinks_as_on_the_broker() {
         let key = || "cleanup.policy".to_owned();
         let all = [(1, "cleanup.policy", "compact, delete"), (5, "log.cleanup.policy", "delete")];
-        let grown = after(&all[1..], OF_TOPIC, &Append(key(), "compact".into()));
+        let grown = after(&all[1..], SOURCE_TOPIC, &Append(key(), "compact".into()));
         assert_eq!(grown.as_deref(), Some("delete,compact"));
-        let shrunk = after(&all, OF_TOPIC, &Subtract(key(), "delete".into()));
+        let shrunk = after(&all, SOURCE_TOPIC, &Subtract(key(), "delete".into()));
         assert_eq!(shrunk.as_deref(), Some("compact"));
     }
 }

@@ -14,10 +14,10 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Records are counted only in ranges of up to this many offsets, and for at most `READING_MAX`. An
+/// Records are counted only in ranges of up to this many offsets, and for at most `READ_TIMEOUT`. An
 /// open transaction could otherwise block the count for minutes.
 const READ_OFFSETS_MAX: i64 = 100_000;
-const READING_MAX: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Ranges = BTreeMap<i32, Range<Offset>>;
 
@@ -57,11 +57,11 @@ fn offsets_in(ranges: &Ranges) -> i64 {
 
 impl Assessor<'_> {
     /// The offset range of every partition, or `None` if any leader does not report its own.
-    pub(super) async fn held(self, topic: &str) -> Option<Ranges> {
+    pub(super) async fn offset_ranges(self, topic: &str) -> Option<Ranges> {
         let known = self.admin.known_offsets(topic).await.ok()?;
         let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
         is_complete
-            .then(|| known.into_iter().map(|(at, (start, end))| (at, start..end)).collect_tree())
+            .then(|| known.into_iter().map(|(index, (start, end))| (index, start..end)).collect_tree())
     }
 
     /// Counts the committed records at these offsets, or returns an upper bound if that fails.
@@ -74,7 +74,7 @@ impl Assessor<'_> {
         let cluster = &*self.admin.cluster;
         let isolation = Isolation::ReadCommitted;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
-        match timeout(READING_MAX, tail::records_in(lookup, ranges)).await {
+        match timeout(READ_TIMEOUT, tail::records_in(lookup, ranges)).await {
             Ok(Ok(records)) => Count::Exact(records),
             _ => Count::AtMost(offsets),
         }
@@ -82,29 +82,29 @@ impl Assessor<'_> {
 
     /// Counts the records that `loss` would delete. It is an upper bound, because retention deletes
     /// whole segments and compaction depends on the keys.
-    pub(super) async fn lost(self, topic: &str, loss: Loss) -> Count {
+    pub(super) async fn count_lost(self, topic: &str, loss: Loss) -> Count {
         if !loss.destroys_records() {
             return Count::Exact(0);
         }
-        let Some(mut ranges) = self.held(topic).await else { return Count::Unknown };
-        for (partition, kept) in self.first_kept(topic, &ranges, loss).await.unwrap_or_default() {
+        let Some(mut ranges) = self.offset_ranges(topic).await else { return Count::Unknown };
+        for (partition, kept) in self.first_kept_offsets(topic, &ranges, loss).await.unwrap_or_default() {
             ranges.entry(partition).and_modify(|range| range.end = range.end.min(kept));
         }
         Count::AtMost(offsets_in(&ranges))
     }
 
     /// The offsets from which partitions certainly keep their records.
-    async fn first_kept(
+    async fn first_kept_offsets(
         self,
         topic: &str,
-        held: &Ranges,
+        ranges: &Ranges,
         loss: Loss,
     ) -> Option<BTreeMap<i32, Offset>> {
         let mut kept = BTreeMap::new();
         match loss {
             Loss::Age(ms) => {
                 let oldest = TimestampMs(SystemClock.now().0.saturating_sub_unsigned(ms).max(0));
-                let partitions = Vec::from_iter(held.keys().copied());
+                let partitions = Vec::from_iter(ranges.keys().copied());
                 let start = StartAt::Timestamp(oldest);
                 kept = self.admin.find_offsets(topic, &partitions, start).await.ok()?;
             }
@@ -130,8 +130,8 @@ impl Assessor<'_> {
     async fn usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
         let info = self.admin.cluster.topic(topic)?;
         let mut all = Vec::new();
-        for node in BTreeSet::of(info.partitions.iter().filter_map(|one| one.leader)) {
-            let leads = |index| info.partition(index).is_some_and(|one| one.leader == Some(node));
+        for node in BTreeSet::of(info.partitions.iter().filter_map(|partition| partition.leader)) {
+            let leads = |index| info.partition(index).is_some_and(|partition| partition.leader == Some(node));
             let replicas = self.admin.replicas().topic_usage(node, &info).await.ok()?;
             all.extend(replicas.into_iter().filter(|(index, ..)| leads(*index)));
         }

@@ -1,4 +1,4 @@
-//! What to do about each reason. A finding's cure is in the table of findings.
+//! What to do about each reason. A finding's remedy is in the table of findings.
 
 use super::{Cause, Health};
 use purlin_admin_api::findings::{self, Code};
@@ -6,7 +6,7 @@ use purlin_admin_api::health::Impact;
 use purlin_base::types::NodeId;
 use serde::Serialize;
 
-/// The kind of a reason, with its cure.
+/// The kind of a reason, with its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Advice {
     pub code: String,
@@ -25,10 +25,10 @@ impl Advice {
     }
 
     fn of_code(code: Code, severity: &'static str) -> Self {
-        Self::new(code.name, severity).cured_as(code)
+        Self::new(code.name, severity).with_cure_of(code)
     }
 
-    fn cured_as(self, code: Code) -> Self {
+    fn with_cure_of(self, code: Code) -> Self {
         Self { next: code.cure(), command: code.command(), ..self }
     }
 
@@ -36,7 +36,7 @@ impl Advice {
         Self { next: Some(next.to_owned()), command, ..self }
     }
 
-    fn on(self, node: NodeId) -> Self {
+    fn on_node(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
     }
 }
@@ -53,8 +53,8 @@ impl Cause {
                     Impact::Degraded | Impact::Unready => "degraded",
                     Impact::Impaired | Impact::Unwritable => "impaired",
                 };
-                let advice = Advice::new(&finding.code, severity).on(*node);
-                Code::named(&finding.code).into_iter().fold(advice, Advice::cured_as)
+                let advice = Advice::new(&finding.code, severity).on_node(*node);
+                Code::named(&finding.code).into_iter().fold(advice, Advice::with_cure_of)
             }
             Self::NoController => Advice::of_code(findings::NO_CONTROLLER, "impaired"),
             Self::Offline => Advice::of_code(findings::OFFLINE, "impaired"),
@@ -63,16 +63,16 @@ impl Cause {
             Self::UnderReplicated => Advice::of_code(findings::UNDER_REPLICATED, "degraded"),
             Self::Stalled => impaired("stalled")
                 .cure("Check the nodes that the writes wait for, and the quorum.", None),
-            Self::NodeDown(node) => degraded("node_down").on(*node).cure(
+            Self::NodeDown(node) => degraded("node_down").on_node(*node).cure(
                 "Restart the node with its data directory, and it catches up. If it is gone for \
                  good, join a new node and remove this one.",
                 Some("purlin node start --data-dir DIR"),
             ),
             Self::NodeDiverged(node) => {
-                degraded("node_down").on(*node).cured_as(findings::HISTORY_FORKED)
+                degraded("node_down").on_node(*node).with_cure_of(findings::HISTORY_FORKED)
             }
-            Self::NodeFenced(node) => degraded("node_fenced").on(*node).cured_as(findings::FENCED),
-            Self::NodeUnreachable(node) => degraded("node_unreachable").on(*node).cure(
+            Self::NodeFenced(node) => degraded("node_fenced").on_node(*node).with_cure_of(findings::FENCED),
+            Self::NodeUnreachable(node) => degraded("node_unreachable").on_node(*node).cure(
                 "Check that the node runs, and that its advertised address is reachable.",
                 NODES,
             ),
@@ -87,16 +87,16 @@ impl Cause {
             Self::VoterMissing => degraded("voter_missing")
                 .cure("Do not stop another voter until this one is back.", None),
             Self::SingleReplica => Advice::new("single_replica", "warning"),
-            Self::NodeReplaced(node) => Advice::new("node_replaced", "warning").on(*node),
-            Self::Maintenance(node) => Advice::new("maintenance", "warning").on(*node),
+            Self::NodeReplaced(node) => Advice::new("node_replaced", "warning").on_node(*node),
+            Self::Maintenance(node) => Advice::new("maintenance", "warning").on_node(*node),
         }
     }
 }
 
-/// The cures of the reasons, and then of the warnings.
+/// The advice for the reasons, and then for the warnings.
 pub(super) fn of(health: &Health) -> Vec<Advice> {
-    let stated = health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());
-    let notices = health.findings.iter().filter(|one| one.finding.impact == Impact::Notice);
-    let notices = notices.map(|one| Cause::Finding(one.node, one.finding.clone()).advice());
-    stated.chain(notices).filter(|advice| advice.next.is_some()).collect()
+    let from_reasons = health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());
+    let notices = health.findings.iter().filter(|reported| reported.finding.impact == Impact::Notice);
+    let notices = notices.map(|reported| Cause::Finding(reported.node, reported.finding.clone()).advice());
+    from_reasons.chain(notices).filter(|advice| advice.next.is_some()).collect()
 }

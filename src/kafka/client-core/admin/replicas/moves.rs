@@ -1,6 +1,7 @@
 //! Distinguishes a replica that a move is adding from one that has fallen behind. Metadata shows
 //! both as out of sync.
 
+use crate::admin::TopicPartition;
 use super::Moving;
 use crate::cluster::{PartitionInfo, TopicInfo};
 use purlin_base::types::NodeId;
@@ -23,27 +24,27 @@ pub struct Replication {
 
 impl Moves {
     /// Adds moves as `Admin::moving` lists them. Each replaces an earlier one of its partition.
-    pub fn add(&mut self, moving: BTreeMap<(String, i32), Moving>) {
-        for ((topic, partition), way) in moving {
-            self.0.entry(topic).or_default().insert(partition, way);
+    pub fn add(&mut self, moving: BTreeMap<TopicPartition, Moving>) {
+        for ((topic, partition), reassignment) in moving {
+            self.0.entry(topic).or_default().insert(partition, reassignment);
         }
     }
 
     /// The replication of each of the topic's partitions, in their order.
     pub fn replication(&self, topic: &TopicInfo) -> Vec<Replication> {
         let moves = self.0.get(&topic.name);
-        let of = |(number, partition): (i32, &PartitionInfo)| {
+        let replication_of = |(number, partition): (i32, &PartitionInfo)| {
             Replication::of(partition, moves.and_then(|moves| moves.get(&number)))
         };
-        (0..).zip(&topic.partitions).map(of).collect()
+        (0..).zip(&topic.partitions).map(replication_of).collect()
     }
 }
 
 impl Replication {
     /// `partition` may have been described just before the move began, or just after it ended.
-    fn of(partition: &PartitionInfo, way: Option<&Moving>) -> Self {
-        let adding: &[NodeId] = way.map(|way| way.adding.as_slice()).unwrap_or_default();
-        let removing: &[NodeId] = way.map(|way| way.removing.as_slice()).unwrap_or_default();
+    fn of(partition: &PartitionInfo, reassignment: Option<&Moving>) -> Self {
+        let adding: &[NodeId] = reassignment.map(|reassignment| reassignment.adding.as_slice()).unwrap_or_default();
+        let removing: &[NodeId] = reassignment.map(|reassignment| reassignment.removing.as_slice()).unwrap_or_default();
         let original = || partition.replicas.iter().filter(|id| !adding.contains(id));
         let removed = removing.iter().filter(|id| !partition.replicas.contains(id)).count();
         let replicas = original().count() + removed;

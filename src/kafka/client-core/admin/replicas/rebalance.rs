@@ -1,6 +1,6 @@
 //! Rebalancing and pins: Purlin's own requests, in tagged fields of the reassignment APIs.
 
-use crate::admin::controller::{self, moved};
+use crate::admin::controller::{self, is_not_controller};
 use crate::admin::errors::check;
 use crate::requests::json;
 use crate::{Cluster, Error};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const SUBJECT: &str = "the request";
 
-/// Reads the state of the controller's rebalancer, and gives it orders.
+/// Reads the state of the controller's rebalancer, and sends it commands.
 #[derive(Debug, Clone, Copy)]
 pub struct Rebalancer<'a> {
     cluster: &'a Arc<Cluster>,
@@ -27,14 +27,14 @@ impl<'a> Rebalancer<'a> {
     pub async fn status(self) -> Result<Status, Error> {
         match self.query(&Query::Status).await? {
             Reply::Status(status) => Ok(status),
-            other => Err(refused(other)),
+            other => Err(refusal_error(other)),
         }
     }
 
     pub async fn preview(self) -> Result<Preview, Error> {
         match self.query(&Query::Plan).await? {
             Reply::Plan(preview) => Ok(preview),
-            other => Err(refused(other)),
+            other => Err(refusal_error(other)),
         }
     }
 
@@ -42,7 +42,7 @@ impl<'a> Rebalancer<'a> {
     pub async fn pins(self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::Pins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
-            other => Err(refused(other)),
+            other => Err(refusal_error(other)),
         }
     }
 
@@ -51,7 +51,7 @@ impl<'a> Rebalancer<'a> {
     pub async fn soft_pins(self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::SoftPins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
-            other => Err(refused(other)),
+            other => Err(refusal_error(other)),
         }
     }
 
@@ -61,11 +61,11 @@ impl<'a> Rebalancer<'a> {
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));
         let response =
-            controller::call(self.cluster, &request, |response| moved(response.error_code)).await?;
+            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
-        match reply(&response.unknown_tagged_fields)? {
+        match parse_reply(&response.unknown_tagged_fields)? {
             Reply::Status(status) => Ok(status),
-            other => Err(refused(other)),
+            other => Err(refusal_error(other)),
         }
     }
 
@@ -77,13 +77,13 @@ impl<'a> Rebalancer<'a> {
         };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(query));
         let response =
-            controller::call(self.cluster, &request, |response| moved(response.error_code)).await?;
+            controller::call(self.cluster, &request, |response| is_not_controller(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
-        reply(&response.unknown_tagged_fields)
+        parse_reply(&response.unknown_tagged_fields)
     }
 }
 
-fn reply(fields: &TaggedFields) -> Result<Reply, Error> {
+fn parse_reply(fields: &TaggedFields) -> Result<Reply, Error> {
     let unsupported = |message: &str| {
         Error::refused(SUBJECT.to_owned(), ErrorCode::UnsupportedVersion, Some(message))
     };
@@ -97,7 +97,7 @@ fn reply(fields: &TaggedFields) -> Result<Reply, Error> {
         .map_err(|_| unsupported("the response is not understood; upgrade this tool"))
 }
 
-fn refused(reply: Reply) -> Error {
+fn refusal_error(reply: Reply) -> Error {
     let message = match reply {
         Reply::Refused(message) => message,
         _ => "the broker responded to another request".to_owned(),

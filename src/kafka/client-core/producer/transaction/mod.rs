@@ -68,7 +68,7 @@ enum Phase {
     Committing,
     /// Only an abort can follow.
     Failed(Error),
-    Dead(TransactionError),
+    Terminated(TransactionError),
 }
 
 /// Sends records in transactions, one transaction at a time. `docs/examples/transactions.rs` has a
@@ -122,7 +122,7 @@ impl TransactionalProducer {
     /// [`TransactionError::Fenced`].
     pub async fn begin(&mut self) -> Result<(), TransactionError> {
         if self.phase != Phase::Idle {
-            return Err(self.out_of_turn());
+            return Err(self.phase_error());
         }
         if self.session.needs_new_epoch() {
             self.raise_epoch().await?;
@@ -197,7 +197,7 @@ impl TransactionalProducer {
                     return Err(TransactionError::Retriable(error));
                 }
                 Err(error) if may_have_committed || !rules_out_commit(&error) => {
-                    return Err(self.die(TransactionError::Indeterminate(error)));
+                    return Err(self.fail_permanently(TransactionError::Indeterminate(error)));
                 }
                 Err(error) => return Err(self.fail(error).await),
             }
@@ -215,7 +215,7 @@ impl TransactionalProducer {
         match self.phase {
             Phase::Open => self.phase = Phase::Failed(self.session.error("it is being aborted")),
             Phase::Failed(_) => {}
-            _ => return Err(self.out_of_turn()),
+            _ => return Err(self.phase_error()),
         }
         self.roll_back().await?;
         self.phase = Phase::Idle;
@@ -260,7 +260,7 @@ impl TransactionalProducer {
 
     async fn require_open(&mut self) -> Result<(), TransactionError> {
         if self.phase != Phase::Open {
-            return Err(self.out_of_turn());
+            return Err(self.phase_error());
         }
         match self.producer.accumulator.transaction_failure() {
             Some(error) => Err(self.fail(error).await),
@@ -268,7 +268,7 @@ impl TransactionalProducer {
         }
     }
 
-    fn out_of_turn(&self) -> TransactionError {
+    fn phase_error(&self) -> TransactionError {
         match &self.phase {
             Phase::Idle => TransactionError::State("no transaction is open; call begin first"),
             Phase::Open => TransactionError::State("a transaction is open; commit or abort it"),
@@ -276,7 +276,7 @@ impl TransactionalProducer {
                 TransactionError::State("the last commit may have succeeded; call commit again")
             }
             Phase::Failed(error) => TransactionError::Abortable(error.clone()),
-            Phase::Dead(error) => error.clone(),
+            Phase::Terminated(error) => error.clone(),
         }
     }
 
@@ -291,8 +291,8 @@ impl TransactionalProducer {
         TransactionError::Abortable(error)
     }
 
-    fn die(&mut self, error: TransactionError) -> TransactionError {
-        self.phase = Phase::Dead(error.clone());
+    fn fail_permanently(&mut self, error: TransactionError) -> TransactionError {
+        self.phase = Phase::Terminated(error.clone());
         error
     }
 
@@ -321,9 +321,9 @@ impl TransactionalProducer {
             }
             Err(error) if error.is_retriable() => Err(TransactionError::Retriable(error)),
             Err(error) if is_epoch_rejected(&error) => {
-                Err(self.die(TransactionError::Fenced(error)))
+                Err(self.fail_permanently(TransactionError::Fenced(error)))
             }
-            Err(error) => Err(self.die(TransactionError::Fatal(error))),
+            Err(error) => Err(self.fail_permanently(TransactionError::Fatal(error))),
         }
     }
 }

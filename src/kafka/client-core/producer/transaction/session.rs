@@ -48,7 +48,7 @@ pub(in crate::producer) struct Session {
     group: Mutex<Option<Arc<Coordinator>>>,
     timeout_ms: i32,
     /// Whether a request of this epoch may still arrive, or a sequence number was skipped.
-    is_epoch_spent: AtomicBool,
+    is_new_epoch_required: AtomicBool,
 }
 
 impl Session {
@@ -65,19 +65,19 @@ impl Session {
             let what = format!("the transaction timeout must be 1 to {} ms", i32::MAX);
             return Err(Error::Settings(what));
         };
-        let offer = cluster.call_any(&requests::api_versions()).await?;
-        if !offer.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.to_i16()) {
+        let api_versions = cluster.call_any(&requests::api_versions()).await?;
+        if !api_versions.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.to_i16()) {
             let address = cluster.any_connection().await?.address().clone();
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });
         }
-        let mut features = offer.finalized_features.iter();
-        let has_v2 = features.any(|one| &*one.name == FEATURE && one.max_version_level >= 2);
+        let mut features = api_versions.finalized_features.iter();
+        let has_v2 = features.any(|feature| &*feature.name == FEATURE && feature.max_version_level >= 2);
         Ok(Self {
             version: if has_v2 { options.version_max } else { TransactionVersion::V1 },
             coordinator: Coordinator::of_transaction(cluster, &options.transactional_id),
             group: Mutex::default(),
             timeout_ms,
-            is_epoch_spent: AtomicBool::new(false),
+            is_new_epoch_required: AtomicBool::new(false),
         })
     }
 
@@ -95,12 +95,12 @@ impl Session {
         if self.version == TransactionVersion::V1 { oldest..=4 } else { 5..=5 }
     }
 
-    pub(in crate::producer) fn spend_epoch(&self) {
-        self.is_epoch_spent.store(true, Ordering::Relaxed);
+    pub(in crate::producer) fn require_new_epoch(&self) {
+        self.is_new_epoch_required.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn needs_new_epoch(&self) -> bool {
-        self.version == TransactionVersion::V1 && self.is_epoch_spent.load(Ordering::Relaxed)
+        self.version == TransactionVersion::V1 && self.is_new_epoch_required.load(Ordering::Relaxed)
     }
 
     /// A failure that the client itself causes.
@@ -118,9 +118,9 @@ impl Session {
             ..InitProducerIdRequest::default()
         };
         let what = "initializing the producer";
-        let response = self.coordinator.call(what, &request, 3..=5, |one| one.error_code).await?;
+        let response = self.coordinator.call(what, &request, 3..=5, |response| response.error_code).await?;
         self.coordinator.check(what, response.error_code)?;
-        self.is_epoch_spent.store(false, Ordering::Relaxed);
+        self.is_new_epoch_required.store(false, Ordering::Relaxed);
         Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
     }
 
@@ -144,7 +144,7 @@ impl Session {
         };
         let code = |response: &AddPartitionsToTxnResponse| {
             let topics = response.results_by_topic_v3_and_below.iter();
-            worst(topics.flat_map(|one| &one.results_by_partition).map(|p| p.partition_error_code))
+            most_severe(topics.flat_map(|topic| &topic.results_by_partition).map(|row| row.partition_error_code))
         };
         let what = "adding partitions to the transaction";
         self.call(&self.coordinator, what, &request, 0..=3, code, &mut false).await.map(drop)
@@ -166,7 +166,7 @@ impl Session {
                 ..AddOffsetsToTxnRequest::default()
             };
             let what = "adding a group to the transaction";
-            self.call(&self.coordinator, what, &request, 0..=4, |one| one.error_code, &mut false)
+            self.call(&self.coordinator, what, &request, 0..=4, |response| response.error_code, &mut false)
                 .await?;
         }
         let topics = offsets.topics.iter().map(|(name, partitions)| {
@@ -200,7 +200,7 @@ impl Session {
             ..TxnOffsetCommitRequest::default()
         };
         let code = |response: &TxnOffsetCommitResponse| {
-            worst(response.topics.iter().flat_map(|one| &one.partitions).map(|one| one.error_code))
+            most_severe(response.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code))
         };
         let what = "committing offsets";
         self.call(&group, what, &request, self.versions(3), code, &mut false).await.map(drop)
@@ -232,7 +232,7 @@ impl Session {
             if committed { "committing the transaction" } else { "aborting the transaction" };
         let versions = self.versions(0);
         let response = self
-            .call(&self.coordinator, what, &request, versions, |one| one.error_code, is_in_doubt)
+            .call(&self.coordinator, what, &request, versions, |response| response.error_code, is_in_doubt)
             .await?;
         Ok(match response.producer_id {
             ProducerId::NONE => identity,
@@ -243,36 +243,36 @@ impl Session {
     /// Sends a request of the open transaction until it succeeds or fails for good.
     async fn call<R: Request>(
         &self,
-        to: &Coordinator,
+        coordinator: &Coordinator,
         what: &str,
         request: &R,
         versions: RangeInclusive<i16>,
         code: impl Fn(&R::Response) -> ErrorCode,
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
-        let mut in_flight = InFlight(Some(self));
-        let response = to.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
+        let mut guard = EpochGuard(Some(self));
+        let response = coordinator.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
         if !*is_in_doubt {
-            in_flight.0.take();
+            guard.0.take();
         }
-        to.check(what, code(&response))?;
+        coordinator.check(what, code(&response))?;
         Ok(response)
     }
 }
 
-/// Spends the epoch when a request is retried, fails or is cancelled: a copy may arrive later.
-struct InFlight<'a>(Option<&'a Session>);
+/// Requires a new epoch when a request is retried, fails or is cancelled: a copy may arrive later.
+struct EpochGuard<'a>(Option<&'a Session>);
 
-impl Drop for InFlight<'_> {
+impl Drop for EpochGuard<'_> {
     fn drop(&mut self) {
         if let Some(session) = self.0 {
-            session.spend_epoch();
+            session.require_new_epoch();
         }
     }
 }
 
 /// The most severe of a response's error codes, one for each partition.
-fn worst(codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
+fn most_severe(codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
     let rank = |code: &ErrorCode| match code {
         ErrorCode::None => 0,
         // It only points at the error of another partition.
