@@ -10,8 +10,8 @@
 //! | `outcome` | the results |
 //!
 //! Invariants:
-//! - Times begin when a record was due, not when there was time to send it: a broker that stands still is
-//!   charged with all that waited.
+//! - Times begin when a record was due, not when there was time to send it: a broker's stall counts
+//! in the latency of every record that it delays.
 //! - A run that says more about the client or the machine than about the brokers says so.
 //!
 //! This crate knows nothing of how a broker works inside.
@@ -29,7 +29,7 @@ pub use error::Error;
 pub use options::Options;
 pub use outcome::{Broker, Flow, Latency, Outcome};
 
-use meter::{Counts, Meter, Moment, Sums};
+use meter::{Counts, Meter, SecondStats, LatencySummary};
 use options::Target;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::shutdown::Shutdown;
@@ -38,11 +38,11 @@ use purlin_base::plot::{self, Band, Values};
 use purlin_client_core::admin::NewTopic;
 use purlin_client_core::producer::Totals;
 use purlin_client_core::{Admin, ClusterOptions, Security, StartAt};
-use readers::{Found, Readers};
+use readers::{ReadResult, Readers};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use writers::{Plan, Writers};
+use writers::{WriteLimits, Writers};
 
 /// The results of a run.
 #[derive(Debug, Clone)]
@@ -56,13 +56,13 @@ pub struct Report {
 }
 
 /// The seconds between two lines of progress output.
-const SIGN_EVERY: usize = 5;
+const PROGRESS_EVERY_S: usize = 5;
 
 /// The interval between lines of progress output while nothing is measured.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often the run checks whether the backlog is read, which bounds the error of its duration.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A run of fewer seconds is reported as unreliable, because its start-up dominates.
 const RELIABLE_RUN_S_MIN: f64 = 1.0;
@@ -83,7 +83,7 @@ const RATE_SHARE_MIN: f64 = 0.98;
 /// early and reports what it has measured.
 ///
 /// # Errors
-/// When the brokers do not answer, refuse the topic, or have what cannot be read.
+/// When the brokers do not answer, refuse the topic, or return data that cannot be read.
 pub async fn run(
     cluster: &ClusterOptions,
     security: &Security,
@@ -92,8 +92,8 @@ pub async fn run(
     mut progress: impl FnMut(&str),
 ) -> Result<Report, Error> {
     let cluster = &Target { options: cluster.clone(), security: security.clone() };
-    if let Some(gone) = options.watched.iter().find(|pid| usage::of(Some(**pid)).is_none()) {
-        return Err(Error::NoProcess(*gone));
+    if let Some(missing_pid) = options.watched.iter().find(|pid| usage::of(Some(**pid)).is_none()) {
+        return Err(Error::NoProcess(*missing_pid));
     }
     let admin = Admin::new(cluster.connect().await?);
     let topic = match &options.topic {
@@ -129,12 +129,12 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// Records that were acknowledged between the two.
+    /// Records that were acknowledged since `before`.
     fn written_since(&self, before: &Self) -> u64 {
         self.totals.acknowledged - before.totals.acknowledged
     }
 
-    /// Records that were read between the two, by all groups together.
+    /// Records that were read since `before`, by all groups together.
     fn read_since(&self, before: &Self) -> u64 {
         self.counts.records_read - before.counts.records_read
     }
@@ -171,7 +171,7 @@ async fn measure(
     let run = rng::positive_i32().unsigned_abs();
     let meter = Arc::new(Meter::new(run, options.rate));
     let mut start = StartAt::Latest;
-    let mut before = 0;
+    let mut backlog_records = 0;
     let has_backlog = options.backlog_bytes > 0;
     if has_backlog {
         // An existing topic may hold older records, which the readers skip.
@@ -179,7 +179,7 @@ async fn measure(
             Some(_) => StartAt::Timestamp(SystemClock.now()),
             None => StartAt::Earliest,
         };
-        before = write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
+        backlog_records = write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
         // These calls may block, because no client is running now.
         if !options.watched.is_empty() {
             // Brokers on this machine that do not sync would be read while their backlog is still being written.
@@ -189,14 +189,14 @@ async fn measure(
             page_cache::evict(folder).map_err(|error| Error::NotEvicted(folder.clone(), error))?;
         }
         // A run with a backlog has no warm-up, and is measured from the start of its readers.
-        meter.begin_to_count();
+        meter.begin_measurement();
     }
     let mut first = Snapshot::take(options, None, &meter, None);
     let readers = Readers::start(cluster, options, topic, &meter, start).await?;
     // While a backlog is read, records are written only if a rate was given.
     let records_max = (has_backlog && options.rate.is_none()).then_some(0);
-    let plan = Plan { rate: options.rate, records_max };
-    let writers = Writers::start(cluster, options, topic, &meter, plan).await?;
+    let limits = WriteLimits { rate: options.rate, records_max };
+    let writers = Writers::start(cluster, options, topic, &meter, limits).await?;
 
     // The warm-up begins when all clients are connected.
     let begun = Instant::now();
@@ -208,16 +208,16 @@ async fn measure(
     loop {
         if !is_counting && begun.elapsed() >= options.warm_up {
             is_counting = true;
-            meter.begin_to_count();
+            meter.begin_measurement();
             first = Snapshot::take(options, Some(&writers), &meter, Some(&last));
             last = first.clone();
         }
-        let is_drained = || has_backlog && readers.have_caught_up(&meter, before);
+        let is_drained = || has_backlog && readers.have_caught_up(&meter, backlog_records);
         let next = last.at + Duration::from_secs(1);
         while Instant::now() < next && !stop.has_begun() && !is_drained() {
             let left = next.saturating_duration_since(Instant::now());
             tokio::select! {
-                () = tokio::time::sleep(left.min(LOOK_EVERY)) => {}
+                () = tokio::time::sleep(left.min(POLL_INTERVAL)) => {}
                 () = stop.wait() => {}
             }
         }
@@ -229,14 +229,14 @@ async fn measure(
             return Err(error.clone().into());
         }
         let rate = |records| per_second(records, now.at.duration_since(last.at));
-        let moment = meter.turn(rate(now.written_since(&last)), rate(now.read_since(&last)));
-        for (most, usage) in resident.iter_mut().zip(&now.brokers) {
-            *most = usage.resident_bytes.max(*most);
+        let second = meter.end_second(rate(now.written_since(&last)), rate(now.read_since(&last)));
+        for (peak, usage) in resident.iter_mut().zip(&now.brokers) {
+            *peak = usage.resident_bytes.max(*peak);
         }
         last = now;
         seconds += 1;
-        if seconds % SIGN_EVERY == 0 {
-            progress(&sign(begun, &moment, outcome::step(options.producer.acks.to_i16())));
+        if seconds % PROGRESS_EVERY_S == 0 {
+            progress(&progress_line(begun, &second, outcome::step(options.producer.acks.to_i16())));
         }
         let is_over = is_counting && first.at.elapsed() >= options.time;
         let has_failed = refusal.is_some() || last.totals.first_error.is_some();
@@ -249,22 +249,22 @@ async fn measure(
         return Err(error.map_or(Error::Interrupted, Error::Client));
     }
     let interrupted = stop.has_begun();
-    let caught_up = has_backlog.then(|| readers.have_caught_up(&meter, before));
+    let caught_up = has_backlog.then(|| readers.have_caught_up(&meter, backlog_records));
     let end_ns = meter.now_ns();
     progress("waiting for requests in flight");
     let members = readers.count();
     let totals =
-        patiently(writers.stop(), "records to be acknowledged or given up", progress).await;
-    let finishing = readers.finish(before + totals.acknowledged);
-    let found = patiently(finishing, "readers", progress).await;
-    meter.count_the_rest(end_ns);
-    let ends = Ends { first, last, resident, members, found, totals, interrupted, caught_up };
-    Ok(report(options, &meter, &ends))
+        wait_with_progress(writers.stop(), "records to be acknowledged or given up", progress).await;
+    let finishing = readers.finish(backlog_records + totals.acknowledged);
+    let read_result = wait_with_progress(finishing, "readers", progress).await;
+    meter.record_remaining(end_ns);
+    let measured = FinalMeasurements { first, last, resident, members, read_result, totals, interrupted, caught_up };
+    Ok(report(options, &meter, &measured))
 }
 
 /// The records per second over `within`, because an interval is seldom exactly one second.
 fn per_second(records: u64, within: Duration) -> u64 {
-    (records as f64 / within.max(LOOK_EVERY).as_secs_f64()).round() as u64
+    (records as f64 / within.max(POLL_INTERVAL).as_secs_f64()).round() as u64
 }
 
 /// Writes the backlog, and returns its number of records. The time that this takes is not measured.
@@ -278,10 +278,10 @@ async fn write_backlog(
 ) -> Result<u64, Error> {
     let records = options.backlog_bytes.div_ceil(options.record_bytes());
     progress(&format!("writing {records} records before anybody reads"));
-    let plan = Plan { rate: None, records_max: Some(records) };
-    let apart = Arc::new(Meter::new(meter.run_of_backlog(), None));
-    let writers = Writers::start(cluster, options, topic, &apart, plan).await?;
-    let totals = patiently(writers.finish_unless(stop), "the backlog", progress).await;
+    let limits = WriteLimits { rate: None, records_max: Some(records) };
+    let backlog_meter = Arc::new(Meter::new(meter.run_of_backlog(), None));
+    let writers = Writers::start(cluster, options, topic, &backlog_meter, limits).await?;
+    let totals = wait_with_progress(writers.finish_unless(stop), "the backlog", progress).await;
     if stop.has_begun() {
         return Err(Error::Interrupted);
     }
@@ -292,7 +292,7 @@ async fn write_backlog(
 }
 
 /// Waits for `work`, and regularly reports that it is still waiting for `what`.
-async fn patiently<T>(
+async fn wait_with_progress<T>(
     work: impl Future<Output = T>,
     what: &str,
     progress: &mut impl FnMut(&str),
@@ -309,35 +309,35 @@ async fn patiently<T>(
 }
 
 /// Formats a line of progress output.
-fn sign(begun: Instant, moment: &Moment, step: &str) -> String {
+fn progress_line(begun: Instant, second: &SecondStats, step: &str) -> String {
     let mut text = format!(
         "{:>4} s  {} records/s written, {} read",
         begun.elapsed().as_secs(),
-        moment.written,
-        moment.read
+        second.written,
+        second.read
     );
-    if let Some(acks) = &moment.acks {
+    if let Some(acks) = &second.acks {
         text.push_str(&format!("; {step} after {:.1} ms (99 %)", acks.p99_ms));
     }
     text
 }
 
 /// The measurements at the end of a run, from which the report is built.
-struct Ends {
+struct FinalMeasurements {
     first: Snapshot,
     last: Snapshot,
     resident: Vec<u64>,
     members: usize,
-    found: Found,
+    read_result: ReadResult,
     totals: Totals,
     interrupted: bool,
     caught_up: Option<bool>,
 }
 
-fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
-    let Ends { first, last, .. } = ends;
+fn report(options: &Options, meter: &Meter, measured: &FinalMeasurements) -> Report {
+    let FinalMeasurements { first, last, .. } = measured;
     let seconds = last.at.duration_since(first.at).as_secs_f64();
-    let Sums { acknowledged, arrived, silence_ms, moments, warm_up } = meter.sums();
+    let LatencySummary { acknowledged, arrived, ack_gap_ms, per_second_stats, warm_up } = meter.latency_summary();
     let value_bytes = options.record_bytes();
     let written = last.written_since(first);
     let read = last.read_since(first);
@@ -345,7 +345,7 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
     let cpu_seconds = |before: &usage::Usage, now: &usage::Usage| {
         now.cpu_ms.saturating_sub(before.cpu_ms) as f64 / 1e3
     };
-    let pairs = first.brokers.iter().zip(&last.brokers).zip(&ends.resident).zip(&options.watched);
+    let pairs = first.brokers.iter().zip(&last.brokers).zip(&measured.resident).zip(&options.watched);
     let brokers: Vec<Broker> = pairs
         .map(|(((before, now), resident), pid)| Broker {
             pid: *pid,
@@ -360,31 +360,31 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
         command: options.command.clone(),
         acks: options.producer.acks.to_i16(),
         seconds,
-        interrupted: ends.interrupted,
-        caught_up: ends.caught_up,
+        interrupted: measured.interrupted,
+        caught_up: measured.caught_up,
         written: Flow::new(written, written * value_bytes, seconds),
         read: Flow::new(read, bytes_read, seconds),
         acknowledged,
         arrived,
-        silence_ms_max: silence_ms.filter(|_| options.rate.is_some()),
-        failed: ends.totals.failed,
-        first_error: ends.totals.first_error.as_ref().map(ToString::to_string),
-        missing: ends.found.missing,
-        repeated: ends.found.repeated,
-        reading_error: ends.found.error.as_ref().map(ToString::to_string),
+        silence_ms_max: ack_gap_ms.filter(|_| options.rate.is_some()),
+        failed: measured.totals.failed,
+        first_error: measured.totals.first_error.as_ref().map(ToString::to_string),
+        missing: measured.read_result.missing,
+        repeated: measured.read_result.repeated,
+        reading_error: measured.read_result.error.as_ref().map(ToString::to_string),
         client_cpu_seconds: cpu_seconds(&first.client, &last.client),
         broker_cpu_seconds_per_gb_written: per_gb(written * value_bytes),
         broker_cpu_seconds_per_gb_read: per_gb(bytes_read),
         brokers,
-        doubts: doubts(options, ends, seconds),
+        doubts: doubts(options, measured, seconds),
     };
-    let pictures = pictures(&moments, warm_up, value_bytes);
-    Report { page: page(&outcome, &pictures), sheet: plot::sheet(&pictures), outcome }
+    let charts = charts(&per_second_stats, warm_up, value_bytes);
+    Report { page: page(&outcome, &charts), sheet: plot::sheet(&charts), outcome }
 }
 
 /// Why the numbers may say little about the brokers.
-fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
-    let Ends { first, last, .. } = ends;
+fn doubts(options: &Options, measured: &FinalMeasurements, seconds: f64) -> Vec<String> {
+    let FinalMeasurements { first, last, .. } = measured;
     if seconds < RELIABLE_RUN_S_MIN {
         return vec![format!("too short to be reliable: it ended after {seconds:.2} s")];
     }
@@ -394,9 +394,9 @@ fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let written = last.written_since(first) as f64;
     let read = last.read_since(first) as f64;
     let falls_behind = read < READ_SHARE_MIN * written * f64::from(options.groups);
-    if ends.members > 0 && (options.backlog_bytes > 0 || falls_behind) {
+    if measured.members > 0 && (options.backlog_bytes > 0 || falls_behind) {
         let waited_ns = last.counts.read_wait_ns - first.counts.read_wait_ns;
-        let waited = share(waited_ns, ends.members as f64);
+        let waited = share(waited_ns, measured.members as f64);
         if waited < WAIT_SHARE_MIN {
             let text = "this client was the limit: it waited for records only";
             doubts.push(format!("{text} {:.0} % of the time", waited * 100.0));
@@ -420,49 +420,49 @@ fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let busy = last.machine.busy_ticks.saturating_sub(first.machine.busy_ticks) as f64;
     let busy = busy / last.machine.all_ticks.saturating_sub(first.machine.all_ticks).max(1) as f64;
     if busy > BUSY_SHARE_MAX {
-        let own = (last.client.cpu_ms - first.client.cpu_ms) as f64 / 1e3;
+        let client_cpu_s = (last.client.cpu_ms - first.client.cpu_ms) as f64 / 1e3;
         doubts.push(format!(
             "the machine was the limit: its CPUs were {:.0} % busy; this client took {:.1} of them",
             busy * 100.0,
-            own / seconds.max(f64::MIN_POSITIVE)
+            client_cpu_s / seconds.max(f64::MIN_POSITIVE)
         ));
     }
     doubts
 }
 
 /// Curves over the seconds of the run, each with its heading.
-fn pictures(moments: &[Moment], warm_up: usize, value_bytes: u64) -> [(&'static str, String); 3] {
-    let seconds = moments.len() as f64;
+fn charts(per_second_stats: &[SecondStats], warm_up: usize, value_bytes: u64) -> [(&'static str, String); 3] {
+    let seconds = per_second_stats.len() as f64;
     let warm_up = Band { name: "warm-up".to_owned(), from_s: 0.0, to_s: warm_up as f64 };
     let bands = if warm_up.to_s > 0.0 { vec![warm_up] } else { Vec::new() };
     let mb = |records: u64| Some((records * value_bytes) as f64 / 1e6);
     let values =
-        |value: &dyn Fn(&Moment) -> Option<f64>| moments.iter().map(value).collect::<Values>();
-    let latency = |of: &dyn Fn(&Moment) -> Option<Latency>| {
+        |value: &dyn Fn(&SecondStats) -> Option<f64>| per_second_stats.iter().map(value).collect::<Values>();
+    let latency = |of: &dyn Fn(&SecondStats) -> Option<Latency>| {
         [
-            ("p50", values(&|moment| Some(of(moment)?.p50_ms))),
-            ("p99", values(&|moment| Some(of(moment)?.p99_ms))),
-            ("max", values(&|moment| Some(of(moment)?.worst_ms))),
+            ("p50", values(&|second| Some(of(second)?.p50_ms))),
+            ("p99", values(&|second| Some(of(second)?.p99_ms))),
+            ("max", values(&|second| Some(of(second)?.worst_ms))),
         ]
     };
     let flows = [
-        ("written", values(&|moment| mb(moment.written))),
-        ("read", values(&|moment| mb(moment.read))),
+        ("written", values(&|second| mb(second.written))),
+        ("read", values(&|second| mb(second.read))),
     ];
     [
         ("MB a second", &flows[..]),
-        ("From due to acknowledged, in ms", &latency(&|moment| moment.acks)[..]),
-        ("From due to read, in ms", &latency(&|moment| moment.reads)[..]),
+        ("From due to acknowledged, in ms", &latency(&|second| second.acks)[..]),
+        ("From due to read, in ms", &latency(&|second| second.reads)[..]),
     ]
     .map(|(heading, curves)| (heading, plot::curves(seconds, &bands, curves)))
 }
 
-fn page(outcome: &Outcome, pictures: &[(&str, String)]) -> String {
+fn page(outcome: &Outcome, charts: &[(&str, String)]) -> String {
     let command = plot::escaped(&outcome.command);
     let summary = plot::escaped(&outcome.summary());
     let mut body = format!("<p><code>{command}</code></p>\n<pre>{summary}</pre>\n");
-    for (heading, picture) in pictures {
-        body.push_str(&format!("<h2>{heading}</h2>\n{picture}"));
+    for (heading, chart) in charts {
+        body.push_str(&format!("<h2>{heading}</h2>\n{chart}"));
     }
     plot::page("purlin bench", "purlin bench", &body)
 }

@@ -17,19 +17,19 @@ const DIGITS: u8 = 3;
 const TIMED_PER_SECOND: u64 = 20_000;
 
 /// The multiplier that hashes record numbers, to sample them without a pattern.
-const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+const SAMPLE_HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// One in this many records is timed when the run has no fixed rate.
 const TIMED_EVERY: u64 = 50;
 
 /// The latency histograms of the current second, and of the whole measurement.
 #[derive(Debug)]
-struct Times {
+struct Histograms {
     now: Histogram<u64>,
     all: Histogram<u64>,
 }
 
-impl Times {
+impl Histograms {
     fn new() -> Self {
         let empty = || {
             Histogram::new_with_bounds(1, TIME_US_MAX, DIGITS)
@@ -39,7 +39,7 @@ impl Times {
     }
 
     /// Ends the second and returns its latency, which joins the total if `counts` is set.
-    fn turn(&mut self, counts: bool) -> Option<Latency> {
+    fn end_second(&mut self, counts: bool) -> Option<Latency> {
         let latency = Latency::of(&self.now);
         if counts {
             self.all.add(&self.now).expect("invariant: both have the same bounds");
@@ -51,24 +51,24 @@ impl Times {
 
 /// The time of a partition's last acknowledgement, and its longest gap between two.
 #[derive(Debug, Clone, Copy)]
-struct Silence {
+struct AckGap {
     last_ns: u64,
-    most_ns: u64,
+    longest_ns: u64,
 }
 
 #[derive(Debug)]
 struct State {
-    acks: Times,
-    reads: Times,
-    silences: BTreeMap<i32, Silence>,
+    acks: Histograms,
+    reads: Histograms,
+    ack_gaps: BTreeMap<i32, AckGap>,
     /// How many seconds belonged to the warm-up, once that is over.
     warm_up: Option<usize>,
-    moments: Vec<Moment>,
+    per_second_stats: Vec<SecondStats>,
 }
 
 /// The rates and latencies of one second.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Moment {
+pub(super) struct SecondStats {
     pub(super) written: u64,
     pub(super) read: u64,
     pub(super) acks: Option<Latency>,
@@ -103,11 +103,11 @@ pub(super) struct Counts {
 impl Meter {
     pub(super) fn new(run: u32, rate: Option<u64>) -> Self {
         let state = State {
-            acks: Times::new(),
-            reads: Times::new(),
-            silences: BTreeMap::new(),
+            acks: Histograms::new(),
+            reads: Histograms::new(),
+            ack_gaps: BTreeMap::new(),
             warm_up: None,
-            moments: Vec::new(),
+            per_second_stats: Vec::new(),
         };
         Self {
             begun: Instant::now(),
@@ -133,8 +133,8 @@ impl Meter {
 
     /// Whether the record with this number is timed. The sample is hashed, because partitions are
     /// written in turn, and every n-th record would miss some of them.
-    pub(super) fn times(&self, number: u64) -> bool {
-        (number.wrapping_mul(SCATTER) >> 32).is_multiple_of(self.every)
+    pub(super) fn is_timed(&self, number: u64) -> bool {
+        (number.wrapping_mul(SAMPLE_HASH_MULTIPLIER) >> 32).is_multiple_of(self.every)
     }
 
     /// A record that was due at `due_ns` is acknowledged now.
@@ -142,10 +142,10 @@ impl Meter {
         let now_ns = self.now_ns();
         let mut state = self.state.lock();
         state.acks.now.saturating_record(now_ns.saturating_sub(due_ns) / 1000);
-        let begun = Silence { last_ns: now_ns, most_ns: 0 };
-        let silence = state.silences.entry(partition).or_insert(begun);
-        silence.most_ns = silence.most_ns.max(now_ns.saturating_sub(silence.last_ns));
-        silence.last_ns = now_ns;
+        let begun = AckGap { last_ns: now_ns, longest_ns: 0 };
+        let gap = state.ack_gaps.entry(partition).or_insert(begun);
+        gap.longest_ns = gap.longest_ns.max(now_ns.saturating_sub(gap.last_ns));
+        gap.last_ns = now_ns;
     }
 
     /// A record that was due at `due_ns` is given up now: it has waited at least so long.
@@ -185,66 +185,66 @@ impl Meter {
     }
 
     /// Ends the warm-up, and starts the measurement.
-    pub(super) fn begin_to_count(&self) {
+    pub(super) fn begin_measurement(&self) {
         let now_ns = self.now_ns();
         let mut state = self.state.lock();
         state.acks.now.reset();
         state.reads.now.reset();
-        state.warm_up = Some(state.moments.len());
-        for silence in state.silences.values_mut() {
-            *silence = Silence { last_ns: now_ns, most_ns: 0 };
+        state.warm_up = Some(state.per_second_stats.len());
+        for gap in state.ack_gaps.values_mut() {
+            *gap = AckGap { last_ns: now_ns, longest_ns: 0 };
         }
     }
 
     /// Ends a second in which records were written and read at these rates.
-    pub(super) fn turn(&self, written: u64, read: u64) -> Moment {
+    pub(super) fn end_second(&self, written: u64, read: u64) -> SecondStats {
         let mut state = self.state.lock();
         let counts = state.warm_up.is_some();
-        let acks = state.acks.turn(counts);
-        let reads = state.reads.turn(counts);
-        let moment = Moment { written, read, acks, reads };
-        state.moments.push(moment.clone());
-        moment
+        let acks = state.acks.end_second(counts);
+        let reads = state.reads.end_second(counts);
+        let second = SecondStats { written, read, acks, reads };
+        state.per_second_stats.push(second.clone());
+        second
     }
 
     /// Adds the latencies of the records that were in flight when the last second ended, at
     /// `end_ns`. It also extends each partition's open gap to that time.
-    pub(super) fn count_the_rest(&self, end_ns: u64) {
+    pub(super) fn record_remaining(&self, end_ns: u64) {
         let mut state = self.state.lock();
         let counts = state.warm_up.is_some();
-        state.acks.turn(counts);
-        state.reads.turn(counts);
-        for silence in state.silences.values_mut() {
-            silence.most_ns = silence.most_ns.max(end_ns.saturating_sub(silence.last_ns));
+        state.acks.end_second(counts);
+        state.reads.end_second(counts);
+        for gap in state.ack_gaps.values_mut() {
+            gap.longest_ns = gap.longest_ns.max(end_ns.saturating_sub(gap.last_ns));
         }
     }
 
     /// The latencies and the per-second figures of the whole run.
-    pub(super) fn sums(&self) -> Sums {
+    pub(super) fn latency_summary(&self) -> LatencySummary {
         let state = self.state.lock();
-        let silence_ns = state.silences.values().map(|silence| silence.most_ns).max();
-        Sums {
+        let ack_gap_ns = state.ack_gaps.values().map(|gap| gap.longest_ns).max();
+        LatencySummary {
             acknowledged: Latency::of(&state.acks.all),
             arrived: Latency::of(&state.reads.all),
-            silence_ms: silence_ns.map(|ns| ns as f64 / 1e6),
-            moments: state.moments.clone(),
-            warm_up: state.warm_up.unwrap_or(state.moments.len()),
+            ack_gap_ms: ack_gap_ns.map(|ns| ns as f64 / 1e6),
+            per_second_stats: state.per_second_stats.clone(),
+            warm_up: state.warm_up.unwrap_or(state.per_second_stats.len()),
         }
     }
 }
 
 /// Everything that was timed.
 #[derive(Debug)]
-pub(super) struct Sums {
+pub(super) struct LatencySummary {
     /// The latency from a record's due time to its acknowledgement.
     pub(super) acknowledged: Option<Latency>,
     /// The latency from a record's due time to its read.
     pub(super) arrived: Option<Latency>,
     /// The longest gap between two acknowledgements of one partition.
-    pub(super) silence_ms: Option<f64>,
+    pub(super) ack_gap_ms: Option<f64>,
     /// The figures of every second.
-    pub(super) moments: Vec<Moment>,
-    /// How many of the first `moments` belong to the warm-up.
+    pub(super) per_second_stats: Vec<SecondStats>,
+    /// How many of the first `per_second_stats` belong to the warm-up.
     pub(super) warm_up: usize,
 }
 
@@ -256,21 +256,21 @@ mod tests {
     fn what_was_due_before_a_pause_is_charged_with_it() {
         let meter = Meter::new(1, Some(1000));
         meter.acknowledged(0, meter.now_ns());
-        meter.begin_to_count();
+        meter.begin_measurement();
         std::thread::sleep(std::time::Duration::from_millis(30));
         meter.acknowledged(0, 0);
-        meter.turn(1, 0);
-        let Sums { acknowledged: acks, arrived, silence_ms, moments, warm_up } = meter.sums();
+        meter.end_second(1, 0);
+        let LatencySummary { acknowledged: acks, arrived, ack_gap_ms, per_second_stats, warm_up } = meter.latency_summary();
         assert!(acks.is_some_and(|acks| acks.worst_ms >= 30.0 && acks.count == 1), "{acks:?}");
-        assert!(silence_ms.is_some_and(|ms| ms >= 30.0), "{silence_ms:?}");
-        assert!(arrived.is_none() && moments.len() == 1 && warm_up == 0);
+        assert!(ack_gap_ms.is_some_and(|ms| ms >= 30.0), "{ack_gap_ms:?}");
+        assert!(arrived.is_none() && per_second_stats.len() == 1 && warm_up == 0);
     }
 
     #[test]
     fn records_of_every_partition_are_timed() {
         let meter = Meter::new(1, Some(8 * TIMED_PER_SECOND));
         let timed =
-            |partition| (0..8_000_u64).filter(|turn| meter.times(turn * 8 + partition)).count();
+            |partition| (0..8_000_u64).filter(|turn| meter.is_timed(turn * 8 + partition)).count();
         for partition in 0..8 {
             assert!((900..1_100).contains(&timed(partition)), "{}", timed(partition));
         }
@@ -279,14 +279,14 @@ mod tests {
     #[test]
     fn whoever_never_answers_again_was_silent_to_the_end() {
         let meter = Meter::new(1, Some(1000));
-        meter.begin_to_count();
+        meter.begin_measurement();
         meter.acknowledged(0, 0);
         meter.acknowledged(1, 0);
         let end_ns = meter.now_ns() + 5_000_000_000;
         meter.gave_up(0);
-        meter.count_the_rest(end_ns);
-        let sums = meter.sums();
-        assert!(sums.silence_ms.is_some_and(|ms| ms >= 5_000.0), "{sums:?}");
-        assert!(sums.acknowledged.is_some_and(|acks| acks.count == 3), "{sums:?}");
+        meter.record_remaining(end_ns);
+        let latency_summary = meter.latency_summary();
+        assert!(latency_summary.ack_gap_ms.is_some_and(|ms| ms >= 5_000.0), "{latency_summary:?}");
+        assert!(latency_summary.acknowledged.is_some_and(|acks| acks.count == 3), "{latency_summary:?}");
     }
 }

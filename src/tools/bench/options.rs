@@ -41,16 +41,16 @@ pub struct Options {
     pub producer: ProducerOptions,
     /// How they are read.
     pub consumer: ConsumerOptions,
-    /// Processes of brokers on this machine whose CPU time and memory are looked at.
+    /// Processes of brokers on this machine whose CPU time and memory are measured.
     pub watched: Vec<u32>,
     /// The command line, which is shown with the results.
     pub command: String,
 }
 
 impl Options {
-    /// The size of a value as it is sent, which is at least the size of its head.
+    /// The size of a value as it is sent, which is at least the size of its header.
     pub(crate) fn record_bytes(&self) -> u64 {
-        self.value_bytes.max(payload::HEAD_BYTES) as u64
+        self.value_bytes.max(payload::HEADER_BYTES) as u64
     }
 }
 

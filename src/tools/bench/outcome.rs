@@ -161,8 +161,8 @@ impl Outcome {
         if let Some(acknowledged) = &self.acknowledged {
             line(step(self.acks), format!("after {}", latency(acknowledged)));
         }
-        if let Some(silence_ms) = self.silence_ms_max {
-            line("longest gap", format!("{silence_ms:.0} ms, of any partition"));
+        if let Some(ack_gap_ms) = self.silence_ms_max {
+            line("longest gap", format!("{ack_gap_ms:.0} ms, of any partition"));
         }
         if self.read.records > 0 {
             line("read", flow(&self.read));

@@ -1,17 +1,17 @@
-//! What the records of a run carry: when each was due, and enough else to fill it.
+//! What the records of a run carry: a header with the time at which each was due, and filler bytes.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use purlin_base::env::rng::Seeded;
 
-/// The size of the encoded `Head`, which precedes the filling.
-pub(super) const HEAD_BYTES: usize = 24;
+/// The size of the encoded `ValueHeader`, which precedes the filling.
+pub(super) const HEADER_BYTES: usize = 24;
 
 /// The start of a value, which identifies and times its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct ValueHeader {
     /// The id of its run, because a topic may hold records of other runs.
     pub(super) run: u32,
-    /// Who wrote it, by its number among the writers.
+    /// The index of the writer that sent it.
     pub(super) writer: u32,
     /// Nanoseconds from the beginning of the run to the moment at which it was due.
     pub(super) due_ns: u64,
@@ -22,9 +22,9 @@ pub(super) struct Head {
 /// Makes values of one size. Half of each is random, and nearby values share no random bytes, so
 /// that a batch compresses about as well as ordinary data.
 #[derive(Debug)]
-pub(super) struct Filling {
+pub(super) struct ValueGenerator {
     value_bytes: usize,
-    /// Values are windows of this, one after the other.
+    /// The filler bytes. Consecutive values take consecutive slices of them.
     bytes: Vec<u8>,
 }
 
@@ -35,20 +35,20 @@ const WRITER_STEP_BYTES: u64 = 1_000_003;
 /// The filling consists of pieces of this size, each half random and half constant.
 const PIECE_BYTES: usize = 16;
 
-impl Filling {
+impl ValueGenerator {
     pub(super) fn new(value_bytes: usize) -> Self {
-        let mut chance = Seeded::new(1);
-        let value_bytes = value_bytes.max(HEAD_BYTES);
+        let mut rng = Seeded::new(1);
+        let value_bytes = value_bytes.max(HEADER_BYTES);
         let mut bytes = vec![b'-'; PERIOD_BYTES + value_bytes];
         for piece in bytes.as_chunks_mut::<PIECE_BYTES>().0 {
-            piece[..PIECE_BYTES / 2].copy_from_slice(&chance.next_u64().to_le_bytes());
+            piece[..PIECE_BYTES / 2].copy_from_slice(&rng.next_u64().to_le_bytes());
         }
         Self { value_bytes, bytes }
     }
 
     /// Builds the value for a record. Each writer starts at another position in the filling.
-    pub(super) fn value(&self, head: Head) -> Bytes {
-        let filling_bytes = self.value_bytes - HEAD_BYTES;
+    pub(super) fn value(&self, head: ValueHeader) -> Bytes {
+        let filling_bytes = self.value_bytes - HEADER_BYTES;
         let position = head.number.wrapping_mul(filling_bytes as u64);
         let from =
             position.wrapping_add(u64::from(head.writer) * WRITER_STEP_BYTES) % PERIOD_BYTES as u64;
@@ -65,9 +65,9 @@ impl Filling {
 }
 
 /// Parses the head of a value. Returns `None` if the value is too short.
-pub(super) fn head(value: &[u8]) -> Option<Head> {
-    let mut rest = value.get(..HEAD_BYTES)?;
-    Some(Head {
+pub(super) fn head(value: &[u8]) -> Option<ValueHeader> {
+    let mut rest = value.get(..HEADER_BYTES)?;
+    Some(ValueHeader {
         run: rest.get_u32(),
         writer: rest.get_u32(),
         due_ns: rest.get_u64(),
@@ -81,22 +81,22 @@ mod tests {
 
     #[test]
     fn what_a_record_says_is_read_again_and_its_size_is_as_asked() {
-        let filling = Filling::new(1000);
-        let said = Head { run: 1, writer: 4, due_ns: 2, number: 3 };
-        let value = filling.value(said);
+        let generator = ValueGenerator::new(1000);
+        let said = ValueHeader { run: 1, writer: 4, due_ns: 2, number: 3 };
+        let value = generator.value(said);
         assert_eq!((value.len(), head(&value)), (1000, Some(said)));
         assert_eq!(head(&value[..20]), None);
-        assert_eq!(Filling::new(1).value(said).len(), HEAD_BYTES);
+        assert_eq!(ValueGenerator::new(1).value(said).len(), HEADER_BYTES);
     }
 
     #[test]
     fn a_batch_compresses_to_about_half() {
         use std::io::Write as _;
-        let filling = Filling::new(1024);
+        let generator = ValueGenerator::new(1024);
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         for number in 0..1000 {
             let value =
-                filling.value(Head { run: 1, writer: 0, due_ns: number * 1_000_000, number });
+                generator.value(ValueHeader { run: 1, writer: 0, due_ns: number * 1_000_000, number });
             encoder.write_all(&value).expect("written to memory");
         }
         let percent = encoder.finish().expect("whole").len() * 100 / (1000 * 1024);

@@ -4,7 +4,7 @@ use super::error::Error;
 use super::meter::Meter;
 use super::options::{Options, Target};
 use super::payload;
-use super::seen::Seen;
+use super::seen::SeenRecords;
 use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -17,15 +17,15 @@ use tokio::task::JoinHandle;
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// How often the groups' progress is checked.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What all members of a group have read of the run.
 #[derive(Debug, Default)]
-struct Group(Mutex<Seen>);
+struct Group(Mutex<SeenRecords>);
 
 /// What the readers of a run found in the end, all groups together.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct ReadResult {
     /// Records that were acknowledged and not read.
     pub(super) missing: u64,
     /// Records that were read again, at another offset.
@@ -50,7 +50,7 @@ impl Readers {
         meter: &Arc<Meter>,
         start: StartAt,
     ) -> Result<Self, Error> {
-        let (trigger, over) = channel();
+        let (trigger, shutdown) = channel();
         let mut readers = Self { groups: Vec::new(), tasks: Vec::new(), trigger };
         for _ in 0..options.groups {
             let group = Arc::new(Group::default());
@@ -66,7 +66,7 @@ impl Readers {
                 }
                 let mut consumer = Consumer::new(cluster, options.consumer.clone());
                 consumer.assign(topic, &share, start).await?;
-                let reading = read_on(consumer, meter.clone(), group.clone(), over.clone());
+                let reading = read_until_stopped(consumer, meter.clone(), group.clone(), shutdown.clone());
                 readers.tasks.push(spawn::spawn("bench reader", reading));
             }
             readers.groups.push(group);
@@ -90,45 +90,45 @@ impl Readers {
     }
 
     /// Waits until every group has read `records` records or has stalled, and stops the readers.
-    pub(super) async fn finish(self, records: u64) -> Found {
+    pub(super) async fn finish(self, records: u64) -> ReadResult {
         let sum = || self.groups.iter().map(|group| group.0.lock().records).sum::<u64>();
         let mut before = sum();
         let mut since = Instant::now();
         while !self.have_read(records) && since.elapsed() < STALL_MAX {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = sum();
             if now != before {
                 (before, since) = (now, Instant::now());
             }
         }
         self.trigger.begin();
-        let mut found = Found::default();
+        let mut read_result = ReadResult::default();
         for task in self.tasks {
             if let Ok(Some(result)) = task.await {
-                found.error = found.error.or(result.err());
+                read_result.error = read_result.error.or(result.err());
             }
         }
         for group in &self.groups {
             let seen = group.0.lock();
-            found.missing += records.saturating_sub(seen.records);
-            found.repeated += seen.repeated;
+            read_result.missing += records.saturating_sub(seen.records);
+            read_result.repeated += seen.repeated;
         }
-        found
+        read_result
     }
 }
 
-async fn read_on(
+async fn read_until_stopped(
     mut consumer: Consumer,
     meter: Arc<Meter>,
     group: Arc<Group>,
-    mut over: Shutdown,
+    mut shutdown: Shutdown,
 ) -> Result<(), ClientError> {
     loop {
         // Decoding and copying responses is the client's own work, and does not count as waiting.
         let begun = (!consumer.has_ready()).then(|| (meter.now_ns(), consumer.taking_in_ns()));
         let batch = tokio::select! {
             batch = consumer.next() => batch?,
-            () = over.wait() => return Ok(()),
+            () = shutdown.wait() => return Ok(()),
         };
         let Some(batch) = batch else { return Ok(()) };
         if let Some((since_ns, before_ns)) = begun {
@@ -145,7 +145,7 @@ async fn read_on(
             };
             heads.push(head);
             bytes += value.len() as u64;
-            if head.run == meter.run && meter.times(head.number) {
+            if head.run == meter.run && meter.is_timed(head.number) {
                 meter.arrived(head.due_ns);
             }
         }

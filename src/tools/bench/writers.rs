@@ -6,7 +6,7 @@
 use super::error::Error;
 use super::meter::Meter;
 use super::options::{Options, Target};
-use super::payload::{Filling, Head};
+use super::payload::{ValueGenerator, ValueHeader};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
@@ -22,11 +22,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle as Task;
 
 /// How many records may queue for the task that times them, before their writer blocks.
-const BENCH_HANDOVERS_MAX: usize = 65_536;
+const TIMED_DELIVERIES_MAX: usize = 65_536;
 
 /// When the records of one writer are due.
 #[derive(Debug, Clone, Copy)]
-struct Pace {
+struct Schedule {
     first_ns: u64,
     step_ns: f64,
 }
@@ -44,7 +44,7 @@ pub(super) struct Writers {
 
 /// How much to write.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Plan {
+pub(super) struct WriteLimits {
     /// Records a second, all writers together.
     pub(super) rate: Option<u64>,
     /// The total number of records to write, or `None` for no limit.
@@ -57,11 +57,11 @@ impl Writers {
         options: &Options,
         topic: &str,
         meter: &Arc<Meter>,
-        plan: Plan,
+        limits: WriteLimits,
     ) -> Result<Self, Error> {
-        let (trigger, over) = channel();
+        let (trigger, shutdown) = channel();
         let trigger = Arc::new(trigger);
-        let filling = Arc::new(Filling::new(options.value_bytes));
+        let generator = Arc::new(ValueGenerator::new(options.value_bytes));
         let refusal = Arc::new(OnceLock::new());
         let count = u64::from(options.producers);
         let mut producers = Vec::new();
@@ -75,26 +75,26 @@ impl Writers {
         // No record is due before all producers are connected.
         let first_ns = meter.now_ns();
         for (index, producer) in (0_u32..).zip(&producers) {
-            let pace = plan.rate.map(|rate| {
+            let schedule = limits.rate.map(|rate| {
                 let step_ns = 1e9 * count as f64 / rate.max(1) as f64;
                 // The writers are staggered, so that they do not all send at once.
-                Pace {
+                Schedule {
                     first_ns: first_ns + (step_ns * f64::from(index) / count as f64) as u64,
                     step_ns,
                 }
             });
-            let (timed, deliveries) = mpsc::channel(BENCH_HANDOVERS_MAX);
-            timers.push(spawn::spawn("bench acknowledgements", time(deliveries, meter.clone())));
+            let (timed, deliveries) = mpsc::channel(TIMED_DELIVERIES_MAX);
+            timers.push(spawn::spawn("bench acknowledgements", time_deliveries(deliveries, meter.clone())));
             let writer = Writer {
                 producer: producer.clone(),
                 meter: meter.clone(),
                 topic: Arc::from(topic),
                 index,
-                filling: filling.clone(),
-                pace,
-                records_max: plan.records_max.map_or(u64::MAX, |records| records.div_ceil(count)),
+                generator: generator.clone(),
+                schedule,
+                records_max: limits.records_max.map_or(u64::MAX, |records| records.div_ceil(count)),
                 timed,
-                over: over.clone(),
+                shutdown: shutdown.clone(),
                 refusal: refusal.clone(),
                 runtime: Handle::current(),
             };
@@ -108,7 +108,7 @@ impl Writers {
         self.refusal.get().cloned()
     }
 
-    /// What became of all records so far.
+    /// The delivery counts of all writers so far.
     pub(super) fn totals(&self) -> Totals {
         sum(&self.producers)
     }
@@ -170,11 +170,11 @@ struct Writer {
     topic: Arc<str>,
     /// Its number among the writers.
     index: u32,
-    filling: Arc<Filling>,
-    pace: Option<Pace>,
+    generator: Arc<ValueGenerator>,
+    schedule: Option<Schedule>,
     records_max: u64,
     timed: mpsc::Sender<(u64, Delivery)>,
-    over: Shutdown,
+    shutdown: Shutdown,
     refusal: Arc<OnceLock<ClientError>>,
     runtime: Handle,
 }
@@ -184,13 +184,13 @@ impl Writer {
         let _entered = self.runtime.enter();
         let mut now_ns = self.meter.now_ns();
         for number in 0..self.records_max {
-            if self.over.has_begun() {
+            if self.shutdown.has_begun() {
                 return;
             }
-            let due_ns = match self.pace {
+            let due_ns = match self.schedule {
                 None => now_ns,
-                Some(pace) => {
-                    let due_ns = pace.first_ns + (pace.step_ns * number as f64) as u64;
+                Some(schedule) => {
+                    let due_ns = schedule.first_ns + (schedule.step_ns * number as f64) as u64;
                     if due_ns > now_ns {
                         std::thread::sleep(Duration::from_nanos(due_ns - now_ns));
                         let before_ns = std::mem::replace(&mut now_ns, self.meter.now_ns());
@@ -199,8 +199,8 @@ impl Writer {
                     due_ns
                 }
             };
-            let head = Head { run: self.meter.run, writer: self.index, due_ns, number };
-            let record = ProducerRecord::new(self.topic.clone(), self.filling.value(head));
+            let head = ValueHeader { run: self.meter.run, writer: self.index, due_ns, number };
+            let record = ProducerRecord::new(self.topic.clone(), self.generator.value(head));
             let mut sending = pin!(self.producer.send(record));
             // The send is polled once first: it seldom waits, and `block_on` costs more than it
             // does.
@@ -219,7 +219,7 @@ impl Writer {
                 }
             };
             now_ns = self.meter.now_ns();
-            if self.meter.times(number) && self.timed.blocking_send((due_ns, delivery)).is_err() {
+            if self.meter.is_timed(number) && self.timed.blocking_send((due_ns, delivery)).is_err() {
                 return;
             }
         }
@@ -227,12 +227,12 @@ impl Writer {
 }
 
 /// Times deliveries, in the order in which they complete.
-async fn time(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter: Arc<Meter>) {
+async fn time_deliveries(mut deliveries: mpsc::Receiver<(u64, Delivery)>, meter: Arc<Meter>) {
     let mut open = FuturesUnordered::new();
     let mut is_over = false;
     while !is_over || !open.is_empty() {
         tokio::select! {
-            got = deliveries.recv(), if !is_over => match got {
+            received = deliveries.recv(), if !is_over => match received {
                 Some((due_ns, delivery)) => {
                     open.push(async move { (due_ns, delivery.wait().await) });
                 }
