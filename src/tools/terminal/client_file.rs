@@ -32,7 +32,7 @@ pub fn render(mut entries: Entries) -> Result<Zeroizing<String>, Failure> {
     };
     // A backslash is an escape only in a file with Java's keys.
     let reads_back = |text: &Zeroizing<String>| {
-        !text.contains('\r') && parse(text).is_ok_and(|found| found == entries)
+        !text.contains('\r') && parse(text).is_ok_and(|parsed| parsed == entries)
     };
     [lines("\\"), lines("\\\\")].into_iter().find(reads_back).ok_or_else(|| {
         let why = "a client file cannot hold a value with a line break, or a space at either end";
@@ -53,8 +53,8 @@ pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries
         let why = "a client file would read this name or password as a reference";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let own = || cluster.security().properties();
-    let protocol = own().find(|(key, _)| *key == "security.protocol");
+    let properties = || cluster.security().properties();
+    let protocol = properties().find(|(key, _)| *key == "security.protocol");
     let protocol = protocol.map_or(String::new(), |(_, name)| name.to_ascii_uppercase());
     if !protocol.starts_with("SASL_") {
         warn(&format!(
@@ -67,7 +67,7 @@ pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries
     let protocol = if protocol.ends_with("SSL") { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     // Only the trust settings are copied, never this command's own certificate or login.
     let trust =
-        own().filter(|(key, _)| key.starts_with("ssl.ca.") || key.starts_with("ssl.endpoint."));
+        properties().filter(|(key, _)| key.starts_with("ssl.ca.") || key.starts_with("ssl.endpoint."));
     let login =
         [("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.username", name), ("sasl.password", password)];
     let mut entries = vec![(BOOTSTRAP, addresses.as_str()), ("security.protocol", protocol)];

@@ -45,7 +45,7 @@ pub struct ClientSettings {
 }
 
 /// The settings of a file and of `-X`, not yet merged.
-pub struct Given {
+pub struct UnmergedSettings {
     file: Vec<(String, String)>,
     flags: Vec<(String, String)>,
     /// The environment variable that named the file, unless a flag did.
@@ -62,7 +62,7 @@ impl CommandConfig {
         ClientSettings::new(self.read()?.merged())
     }
 
-    pub fn read(&self) -> Result<Given, Failure> {
+    pub fn read(&self) -> Result<UnmergedSettings, Failure> {
         let mut file = Vec::new();
         let mut flags = Vec::new();
         if let Some(Sourced { value: path, .. }) = &self.command_config {
@@ -80,7 +80,7 @@ impl CommandConfig {
         }
         file.iter().try_for_each(|(key, _)| check_key(key, false))?;
         flags.iter().try_for_each(|(key, _)| check_key(key, true))?;
-        Ok(Given {
+        Ok(UnmergedSettings {
             file,
             flags,
             variable: self.command_config.as_ref().and_then(|config| config.variable.clone()),
@@ -88,7 +88,7 @@ impl CommandConfig {
     }
 }
 
-impl Given {
+impl UnmergedSettings {
     pub(super) fn bootstrap(&self) -> Option<Sourced<String>> {
         let sourced = |entries, variable| {
             Some(Sourced { value: bootstrap_of(entries)?.to_owned(), variable })
@@ -98,16 +98,16 @@ impl Given {
 
     /// The environment variable that named the file, and the file's settings. `None` if no variable
     /// named it.
-    pub(super) fn exported(&self) -> Option<(&str, &[(String, String)])> {
+    pub(super) fn file_from_variable(&self) -> Option<(&str, &[(String, String)])> {
         Some((self.variable.as_deref()?, &self.file))
     }
 
     /// The login variables that take effect, each with whether it replaces a different login.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
-        let active = self.login().filter(|(_, key, _)| last(&self.flags, &[key]).is_none());
-        let has_jaas = last(&self.file, &["sasl.jaas.config"]).is_some();
+        let active = self.login().filter(|(_, key, _)| last_value(&self.flags, &[key]).is_none());
+        let has_jaas = last_value(&self.file, &["sasl.jaas.config"]).is_some();
         let is_other_user = self.login().any(|(_, key, value)| {
-            key == "sasl.username" && last(&self.flags, &[key]).is_some_and(|own| own != value)
+            key == "sasl.username" && last_value(&self.flags, &[key]).is_some_and(|configured| configured != value)
         });
         active
             .map(|(name, key, value)| {
@@ -115,7 +115,7 @@ impl Given {
                     name,
                     has_jaas
                         || is_other_user
-                        || last(&self.file, &[key]).is_some_and(|own| own != value),
+                        || last_value(&self.file, &[key]).is_some_and(|configured| configured != value),
                 )
             })
             .collect()
@@ -157,17 +157,17 @@ impl Given {
     }
 }
 
-fn last<'a>(entries: &'a [(String, String)], keys: &[&str]) -> Option<&'a str> {
+fn last_value<'a>(entries: &'a [(String, String)], keys: &[&str]) -> Option<&'a str> {
     let entry = entries.iter().rfind(|(key, _)| keys.contains(&key.as_str()));
     entry.map(|(_, value)| value.as_str())
 }
 
 pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
-    last(entries, &[BOOTSTRAP, "metadata.broker.list"])
+    last_value(entries, &[BOOTSTRAP, "metadata.broker.list"])
 }
 
 pub(super) fn registry_of(entries: &[(String, String)]) -> Option<&str> {
-    last(entries, &[REGISTRY_URL])
+    last_value(entries, &[REGISTRY_URL])
         .map(|urls| urls.trim_end_matches('/'))
         .filter(|urls| !urls.is_empty())
 }
@@ -236,7 +236,7 @@ impl ClientSettings {
     }
 
     pub fn client_id(&self) -> Option<&str> {
-        last(&self.others, &[CLIENT_ID])
+        last_value(&self.others, &[CLIENT_ID])
     }
 
     pub(super) fn request_timeout_ms(&self) -> Result<Option<u64>, Failure> {
@@ -248,7 +248,7 @@ impl ClientSettings {
                     Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
                 })
         };
-        last(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
+        last_value(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
     }
 
     /// The settings of an outside schema registry. Its URL is empty if there is none.

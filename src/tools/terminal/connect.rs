@@ -45,14 +45,14 @@ pub struct Connect {
     context: ContextFlag,
     /// The file is read once, because it may be a pipe.
     #[arg(skip)]
-    loaded: OnceLock<Loaded>,
-    /// In the image, where the container's node listens.
+    loaded: OnceLock<LoadedSettings>,
+    /// The address of the container's own node, if the command runs in Purlin's container image.
     #[arg(skip)]
-    own_node: OnceLock<Option<String>>,
+    local_node_address: OnceLock<Option<String>>,
 }
 
 #[derive(Debug, Clone)]
-struct Loaded {
+struct LoadedSettings {
     settings: ClientSettings,
     selection: Selection,
 }
@@ -81,8 +81,8 @@ impl Connect {
     /// Connects to the cluster, and warns if the bootstrap list also names other clusters.
     pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.first_cluster().await?;
-        if let Some(found) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await {
-            warn(&format!("{}; see purlin cluster health", found.cause));
+        if let Some(foreign) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await {
+            warn(&format!("{}; see purlin cluster health", foreign.cause));
         }
         Ok(cluster)
     }
@@ -107,14 +107,14 @@ impl Connect {
     pub async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
         self.show_context()?;
         let cluster = self.first_cluster().await?;
-        if let Some(found) =
+        if let Some(foreign) =
             Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT_TO_CHANGE)).await
         {
-            if found.is_proven {
-                let cause = format!("{}; nothing was changed", found.cause);
+            if foreign.is_proven {
+                let cause = format!("{}; nothing was changed", foreign.cause);
                 return Err(Failure::new(cause, foreign_addresses::ADVICE));
             }
-            warn(&found.cause);
+            warn(&foreign.cause);
         }
         Ok(cluster)
     }
@@ -178,15 +178,15 @@ impl Connect {
         self.loaded()?.settings.registry()
     }
 
-    fn loaded(&self) -> Result<&Loaded, Failure> {
+    fn loaded(&self) -> Result<&LoadedSettings, Failure> {
         if let Some(loaded) = self.loaded.get() {
             return Ok(loaded);
         }
-        let mut given = self.config.read()?;
-        let selection = self.context.apply(self.bootstrap.as_ref(), &mut given)?;
-        let settings = ClientSettings::new(given.merged())?;
+        let mut unmerged = self.config.read()?;
+        let selection = self.context.apply(self.bootstrap.as_ref(), &mut unmerged)?;
+        let settings = ClientSettings::new(unmerged.merged())?;
         settings.warn_of_unused();
-        Ok(self.loaded.get_or_init(|| Loaded { settings, selection }))
+        Ok(self.loaded.get_or_init(|| LoadedSettings { settings, selection }))
     }
 
     fn addresses(&self) -> Result<&str, Failure> {
@@ -198,10 +198,10 @@ impl Connect {
         if let Some(list) = list {
             return Ok(list);
         }
-        let own = self
-            .own_node
-            .get_or_init(|| purlin_node::image::own_address().map(|at| at.to_string()));
-        Ok(own.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
+        let local_address = self
+            .local_node_address
+            .get_or_init(|| purlin_node::image::own_address().map(|address| address.to_string()));
+        Ok(local_address.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 
     /// The connection options, for a caller that creates several clients.

@@ -38,9 +38,9 @@ impl Failure {
     }
 
     /// Converts the error of a request that changes the cluster. If its outcome is unknown, a
-    /// broker may still forward it later. `look` is the command that shows whether the change was
+    /// broker may still forward it later. `check_command` is the command that shows whether the change was
     /// made.
-    pub fn of_change(error: Error, look: &str) -> Self {
+    pub fn of_change(error: Error, check_command: &str) -> Self {
         if !error.is_outcome_unknown() {
             return error.into();
         }
@@ -48,7 +48,7 @@ impl Failure {
             format!(
                 "{error}; the change may still be made, now or once the cluster has a controller"
             ),
-            format!("{look}, to see whether it was; purlin cluster health, for what is wrong"),
+            format!("{check_command}, to see whether it was; purlin cluster health, for what is wrong"),
         )
     }
 
@@ -212,8 +212,8 @@ impl From<Error> for Failure {
         match error {
             Error::Settings(_) => Self::Usage(error.to_string()),
             Error::UnknownTopic { ref topic, ref known } => {
-                let near = did_you_mean(topic, known.iter().map(String::as_str));
-                Self::Failed { cause: format!("{error}{near}"), next }
+                let suggestion = did_you_mean(topic, known.iter().map(String::as_str));
+                Self::Failed { cause: format!("{error}{suggestion}"), next }
             }
             _ => Self::Failed { cause: error.to_string(), next },
         }
@@ -227,13 +227,13 @@ const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs y
 fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
-            let says = |part: &str| attempts.iter().any(|one| one.cause.contains(part));
-            if attempts.iter().any(|one| one.cause.starts_with(LOGIN)) {
+            let any_cause_contains = |part: &str| attempts.iter().any(|attempt| attempt.cause.contains(part));
+            if attempts.iter().any(|attempt| attempt.cause.starts_with(LOGIN)) {
                 "check the sasl.* settings, or raise --connect-timeout to 30: a node delays logins \
                  from an address with many wrong passwords, and its log names the cause"
-            } else if says("not a Kafka broker") || says("is this a Kafka port?") {
+            } else if any_cause_contains("not a Kafka broker") || any_cause_contains("is this a Kafka port?") {
                 "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
-            } else if says("reset by the peer") || says("closed the connection") {
+            } else if any_cause_contains("reset by the peer") || any_cause_contains("closed the connection") {
                 "check the port and security.protocol: something listens there, but closes the \
                  connection; brokers listen on 9092 by default"
             } else {

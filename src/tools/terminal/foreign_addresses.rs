@@ -32,23 +32,23 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
         return None;
     }
     let known = cluster.snapshot();
-    let ours = known.cluster_id.as_deref()?;
-    let mut requested = Vec::new();
+    let cluster_id = known.cluster_id.as_deref()?;
+    let mut probes = Vec::new();
     for address in listed {
         let is_advertised = known.brokers.values().any(|broker| broker.address == *address);
-        requested.push(async move {
+        probes.push(async move {
             if is_advertised {
-                return Some(Ok(Some(ours.to_owned())));
+                return Some(Ok(Some(cluster_id.to_owned())));
             }
             tokio::time::timeout(within, cluster_at(cluster, address)).await.ok()
         });
     }
-    let mut own = Vec::new();
+    let mut same_cluster = Vec::new();
     let mut others = Vec::new();
     let mut is_proven = false;
-    for (address, response) in listed.iter().zip(join_all(requested).await) {
+    for (address, response) in listed.iter().zip(join_all(probes).await) {
         match response {
-            Some(Ok(Some(id))) if id == ours => own.push(address.to_string()),
+            Some(Ok(Some(id))) if id == cluster_id => same_cluster.push(address.to_string()),
             Some(Ok(Some(id))) => {
                 is_proven = true;
                 others.push(format!("{address} is in cluster {id}"));
@@ -62,9 +62,9 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
         }
     }
     let lead = if is_proven { "lead" } else { "seem to lead" };
-    let at = own.first().map(|address| format!(" at {address}")).unwrap_or_default();
+    let at = same_cluster.first().map(|address| format!(" at {address}")).unwrap_or_default();
     let cause = format!(
-        "the bootstrap addresses {lead} to different clusters: this is cluster {ours}{at}, but {}",
+        "the bootstrap addresses {lead} to different clusters: this is cluster {cluster_id}{at}, but {}",
         others.join(", and ")
     );
     (!others.is_empty()).then_some(ForeignAddresses { cause, is_proven })

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// Interrupts this close together count as one, because `timeout` sends its signal both to the
 /// process and to its process group.
-const SAME_WITHIN: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Counts interrupts.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ impl Interrupts {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
-                if last.is_none_or(|last| last.elapsed() >= SAME_WITHIN) {
+                if last.is_none_or(|last| last.elapsed() >= DEBOUNCE) {
                     sender.send_modify(|count| *count += 1);
                 }
                 last = Some(Instant::now());

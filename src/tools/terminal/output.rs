@@ -54,14 +54,14 @@ impl Output {
     /// Prints several items: as JSON, or as the `text` of each with an empty line between them.
     pub fn each<T: Serialize>(
         &self,
-        things: &[T],
+        items: &[T],
         text: impl Fn(&T) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
         match self.format {
             Format::Table => {
-                print(&things.iter().map(text).collect::<Result<Vec<_>, _>>()?.join("\n"))
+                print(&items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join("\n"))
             }
-            _ => self.rows(&[], things),
+            _ => self.rows(&[], items),
         }
     }
 
@@ -83,17 +83,17 @@ impl Output {
         self.list(rows, || Ok(String::new()))
     }
 
-    /// Prints one thing: as JSON, or as the text that `table` makes of it.
+    /// Prints one item: as JSON, or as the text that `table` makes of it.
     pub fn one<T: Serialize>(
         &self,
-        thing: &T,
+        item: &T,
         table: impl FnOnce(&T) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
         print(&match self.format {
-            Format::Json => json(serde_json::to_string_pretty(thing))?,
-            Format::Jsonl => json(serde_json::to_string(thing))?,
+            Format::Json => json(serde_json::to_string_pretty(item))?,
+            Format::Jsonl => json(serde_json::to_string(item))?,
             Format::Table => {
-                table(thing)?.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+                table(item)?.split('\n').map(printable).collect::<Vec<_>>().join("\n")
             }
         })
     }

@@ -4,7 +4,7 @@ mod select;
 mod store;
 
 use super::client_file;
-use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, Given, bootstrap_of};
+use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, UnmergedSettings, bootstrap_of};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use purlin_base::types::text::shell_word;
@@ -101,13 +101,13 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     if !args.replace && names.contains(&args.name) {
         return Err(Failure::new(format!("context '{name}' already exists"), "add --replace"));
     }
-    let given = args.config.read()?;
+    let unmerged = args.config.read()?;
     if let Some(address) =
-        args.bootstrap.clone().or(given.bootstrap().map(|bootstrap| bootstrap.value))
+        args.bootstrap.clone().or(unmerged.bootstrap().map(|bootstrap| bootstrap.value))
     {
-        check_variables(name, &address, &given)?;
+        check_variables(name, &address, &unmerged)?;
     }
-    let mut entries = given.merged();
+    let mut entries = unmerged.merged();
     entries.extend(args.bootstrap.map(|list| (BOOTSTRAP.to_owned(), list)));
     let settings = ClientSettings::new(entries.clone())?;
     settings.request_timeout_ms()?;
@@ -130,13 +130,13 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
 }
 
 /// Keeps the exported login of one cluster out of the context of another.
-fn check_variables(name: &str, address: &str, given: &Given) -> Result<(), Failure> {
+fn check_variables(name: &str, address: &str, unmerged: &UnmergedSettings) -> Result<(), Failure> {
     let is_other = |list: &str| !select::overlap(list, address);
     let shell_is_other = std::env::var("PURLIN_BOOTSTRAP").ok().map(|list| is_other(&list));
-    let file = given.exported().map(|(variable, file)| {
+    let file = unmerged.file_from_variable().map(|(variable, file)| {
         (variable, bootstrap_of(file).map(is_other).or(shell_is_other).unwrap_or(true))
     });
-    let login = given
+    let login = unmerged
         .login_variables()
         .into_iter()
         .map(|(variable, replaces)| (variable, replaces || shell_is_other == Some(true)));
@@ -165,7 +165,7 @@ fn select(store: &Store, args: &UseArgs) -> Result<(), Failure> {
 /// that the user can find and delete it.
 fn row(store: &Store, name: &str, is_current: bool) -> Value {
     let settings = store.read(name).unwrap_or_default();
-    let value = |key: &str| settings.iter().rfind(|(own, _)| own == key).map(|(_, value)| value);
+    let value = |key: &str| settings.iter().rfind(|(entry_key, _)| entry_key == key).map(|(_, value)| value);
     json!({
         "name": name,
         "current": is_current,

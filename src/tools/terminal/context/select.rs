@@ -1,7 +1,7 @@
 //! Which context a command uses, and what it takes from it.
 
 use super::store::{self, Store};
-use crate::command_config::{Given, bootstrap_of, registry_of};
+use crate::command_config::{UnmergedSettings, bootstrap_of, registry_of};
 use crate::failure::{Failure, warn};
 use crate::output::printable;
 use crate::sourced::{Sourced, WithSource};
@@ -33,27 +33,27 @@ impl ContextFlag {
         self.context.as_ref()?.typed()
     }
 
-    /// Chooses the context, and adds its settings to `given` with the lowest precedence.
+    /// Chooses the context, and adds its settings to `unmerged` with the lowest precedence.
     /// `bootstrap` comes from `--bootstrap` or its variable.
     pub(crate) fn apply(
         &self,
         bootstrap: Option<&Sourced<String>>,
-        given: &mut Given,
+        unmerged: &mut UnmergedSettings,
     ) -> Result<Selection, Failure> {
-        let named = bootstrap.cloned().or(given.bootstrap());
+        let named = bootstrap.cloned().or(unmerged.bootstrap());
         let mut selection = Selection::default();
-        let mut overrides = |by: &Sourced<String>, what: String| {
+        let mut overrides = |source: &Sourced<String>, what: String| {
             selection.overrides.extend(
-                by.variable
+                source.variable
                     .iter()
-                    .map(|name| format!("{name} overrides {what} with {}", printable(&by.value))),
+                    .map(|name| format!("{name} overrides {what} with {}", printable(&source.value))),
             );
         };
-        if let Some((by, own)) = bootstrap.zip(given.bootstrap())
-            && own.variable.is_none()
-            && !overlap(&own.value, &by.value)
+        if let Some((source, configured)) = bootstrap.zip(unmerged.bootstrap())
+            && configured.variable.is_none()
+            && !overlap(&configured.value, &source.value)
         {
-            overrides(by, "the address in the client settings".to_owned());
+            overrides(source, "the address in the client settings".to_owned());
         }
         let chosen = match (&self.context, &named) {
             (Some(name), _) if name.value.is_empty() => None,
@@ -64,27 +64,27 @@ impl ContextFlag {
                     overrides(name, format!("the current context {other}"));
                 }
                 selection.is_requested = true;
-                Some(requested(&name.value, named.as_ref(), given)?)
+                Some(requested(&name.value, named.as_ref(), unmerged)?)
             }
             (None, None) => current()?,
             // A command that names another cluster must neither send it this one's login, nor fail because of
             // a context that it does not use.
             (None, Some(named)) => match current().ok().flatten() {
-                Some((name, own)) if !has_addresses(&own, &named.value) => {
+                Some((name, saved)) if !has_addresses(&saved, &named.value) => {
                     overrides(named, format!("the current context {name}"));
                     None
                 }
-                found => found,
+                current_context => current_context,
             },
         };
         if let Some((name, settings)) = chosen {
-            if let Some((variable, _)) = given.exported() {
+            if let Some((variable, _)) = unmerged.file_from_variable() {
                 selection
                     .overrides
                     .push(format!("{variable} overrides settings of context {name}"));
             }
-            given.inherit(settings);
-            let login = given.login_variables().into_iter().filter(|(_, replaces)| *replaces);
+            unmerged.inherit(settings);
+            let login = unmerged.login_variables().into_iter().filter(|(_, replaces)| *replaces);
             selection.overrides.extend(
                 login.map(|(variable, _)| {
                     format!("{variable} overrides the login of context {name}")
@@ -109,12 +109,12 @@ pub(crate) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
 fn requested(
     name: &str,
     named: Option<&Sourced<String>>,
-    given: &Given,
+    unmerged: &UnmergedSettings,
 ) -> Result<Context, Failure> {
     let name = store::name(name).map_err(|why| Failure::Usage(format!("--context: {why}")))?;
     let settings = Store::require()?.read(&name)?;
     let in_file =
-        given.exported().and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
+        unmerged.file_from_variable().and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
     for (variable, list) in named
         .and_then(|named| Some((named.variable.as_deref()?, named.value.as_str())))
         .into_iter()
@@ -124,13 +124,13 @@ fn requested(
             return Err(conflict(variable, &format!("the address {list}"), &name));
         }
     }
-    if let Some((variable, file)) = given.exported()
+    if let Some((variable, file)) = unmerged.file_from_variable()
         && registry_of(file).is_some_and(|urls| registry_of(&settings) != Some(urls))
     {
         return Err(conflict(variable, "a schema registry", &name));
     }
     // Without an address, nothing shows that the file is meant for this cluster.
-    if let Some((variable, file)) = given.exported()
+    if let Some((variable, file)) = unmerged.file_from_variable()
         && in_file.is_none()
         && file.iter().any(|entry| Security::is_key(&entry.0) && !settings.contains(entry))
     {
@@ -150,13 +150,13 @@ fn current() -> Result<Option<Context>, Failure> {
 }
 
 /// Whether two lists share an address.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|list| Address::parse_list(list).unwrap_or_default());
-    one.iter().any(|address| other.contains(address))
+pub(super) fn overlap(first: &str, second: &str) -> bool {
+    let [first, second] = [first, second].map(|list| Address::parse_list(list).unwrap_or_default());
+    first.iter().any(|address| second.contains(address))
 }
 
 fn has_addresses(settings: &[(String, String)], list: &str) -> bool {
-    let own = bootstrap_of(settings).and_then(|own| Address::parse_list(own).ok());
-    let both = own.zip(Address::parse_list(list).ok());
-    both.is_some_and(|(own, named)| named.iter().all(|address| own.contains(address)))
+    let configured = bootstrap_of(settings).and_then(|configured| Address::parse_list(configured).ok());
+    let both = configured.zip(Address::parse_list(list).ok());
+    both.is_some_and(|(configured, named)| named.iter().all(|address| configured.contains(address)))
 }

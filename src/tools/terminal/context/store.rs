@@ -50,7 +50,7 @@ impl Store {
         self.0.join("contexts")
     }
 
-    fn pointer(&self) -> PathBuf {
+    fn current_context_file(&self) -> PathBuf {
         self.0.join("current-context")
     }
 
@@ -101,18 +101,18 @@ impl Store {
 
     /// A home directory that this user may not enter, as after `su`, has no current context.
     pub(super) fn current(&self) -> Result<Option<String>, Failure> {
-        if !self.pointer().exists() {
+        if !self.current_context_file().exists() {
             return Ok(None);
         }
-        let text = fs::read_to_string(self.pointer()).map_err(|e| failed(&self.pointer(), &e))?;
+        let text = fs::read_to_string(self.current_context_file()).map_err(|e| failed(&self.current_context_file(), &e))?;
         let text = Some(text.trim()).filter(|text| !text.is_empty());
         text.map(name).transpose().map_err(|why| {
-            Failure::new(format!("{}: {why}", self.pointer().display()), "purlin context use NAME")
+            Failure::new(format!("{}: {why}", self.current_context_file().display()), "purlin context use NAME")
         })
     }
 
     pub(super) fn set_current(&self, name: Option<&str>) -> Result<(), Failure> {
-        write(&self.pointer(), &format!("{}\n", name.unwrap_or_default()))
+        write(&self.current_context_file(), &format!("{}\n", name.unwrap_or_default()))
     }
 }
 
