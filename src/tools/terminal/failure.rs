@@ -38,8 +38,8 @@ impl Failure {
     }
 
     /// Converts the error of a request that changes the cluster. If its outcome is unknown, a
-    /// broker may still forward it later. `check_command` is the command that shows whether the change was
-    /// made.
+    /// broker may still forward it later. `check_command` is the command that shows whether the
+    /// change was made.
     pub fn of_change(error: Error, check_command: &str) -> Self {
         if !error.is_outcome_unknown() {
             return error.into();

@@ -258,8 +258,8 @@ enum Access {
     Offline,
 }
 
-/// `down_nodes` are the nodes that are fenced or do not answer; `can_elect` is whether the metadata can
-/// change, so that the ISR can shrink.
+/// `down_nodes` are the nodes that are fenced or do not answer; `can_elect` is whether the metadata
+/// can change, so that the ISR can shrink.
 fn access(
     partition: &PartitionInfo,
     insync_needed: usize,

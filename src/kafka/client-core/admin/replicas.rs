@@ -410,8 +410,8 @@ impl<'a> Replicas<'a> {
     }
 
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
-    /// Without `selected` it covers all partitions, and omits those that needed no election. `what` names
-    /// the request in an error.
+    /// Without `selected` it covers all partitions, and omits those that needed no election. `what`
+    /// names the request in an error.
     pub async fn elect_leaders(
         self,
         selected: Option<&BTreeMap<String, Vec<i32>>>,

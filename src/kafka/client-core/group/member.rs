@@ -67,8 +67,8 @@ pub(super) enum MemberStatus {
 enum Stage {
     Joining,
     Joined,
-    /// The member is leaving. Unless `is_permanent`, its application only polled too late, and it joins
-    /// again.
+    /// The member is leaving. Unless `is_permanent`, its application only polled too late, and it
+    /// joins again.
     Leaving {
         is_permanent: bool,
     },

@@ -29,8 +29,8 @@ pub struct Quota(Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<ThrottleState>>>>
 /// out if they were queued on a muted connection.
 #[derive(Debug, Default)]
 struct ThrottleState {
-    /// The number of responses in a row without records. `total_delay` is the sum of the delays that
-    /// they named.
+    /// The number of responses in a row without records. `total_delay` is the sum of the delays
+    /// that they named.
     empty_responses: u32,
     total_delay: Duration,
 }

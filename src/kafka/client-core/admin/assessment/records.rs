@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Records are counted only in ranges of up to this many offsets, and for at most `READ_TIMEOUT`. An
-/// open transaction could otherwise block the count for minutes.
+/// Records are counted only in ranges of up to this many offsets, and for at most `READ_TIMEOUT`.
+/// An open transaction could otherwise block the count for minutes.
 const READ_OFFSETS_MAX: i64 = 100_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
