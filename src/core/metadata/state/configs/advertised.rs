@@ -28,6 +28,7 @@ fn parse(item: &str) -> Option<(&str, &str, u16)> {
     Some((name, host, port.parse().ok().filter(|port| *port > 0)?))
 }
 
+/// Checks that `list` is well formed and names each of the broker's listeners at most once.
 pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     for item in purlin_settings::entries(list) {
@@ -50,7 +51,7 @@ pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Where clients of a listener are told to connect.
+/// The address that is advertised to the clients of a listener.
 pub fn endpoint<'a>(
     state: &State,
     broker: &'a Broker,
@@ -82,6 +83,7 @@ pub fn endpoints(state: &State, broker: &Broker) -> Vec<Endpoint> {
         .collect()
 }
 
+/// Deletes the node's dynamic `advertised.listeners`.
 pub(in crate::state) fn reset(state: &mut State, node: NodeId, delta: &mut Delta) {
     let resource = ConfigResource::Broker(node);
     let mut configs = state.configs(&resource).cloned().unwrap_or_default();

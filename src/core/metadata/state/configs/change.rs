@@ -31,17 +31,17 @@ pub(in crate::state) fn alter(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let mut seen: BTreeSet<&ConfigResource> = BTreeSet::new();
-    let mut twice: BTreeSet<&ConfigResource> = BTreeSet::new();
+    let mut duplicates: BTreeSet<&ConfigResource> = BTreeSet::new();
     for alteration in &command.resources {
         if !seen.insert(&alteration.resource) {
-            twice.insert(&alteration.resource);
+            duplicates.insert(&alteration.resource);
         }
     }
     let before = state.clone();
     let mut results = Vec::with_capacity(command.resources.len());
     for alteration in &command.resources {
         let resource = &alteration.resource;
-        let outcome = if twice.contains(resource) {
+        let outcome = if duplicates.contains(resource) {
             Err(Refusal::new(
                 RefusalKind::InvalidRequest,
                 format!("{resource} is named more than once in one request"),
@@ -92,6 +92,8 @@ pub(in crate::state) fn set(
     results
 }
 
+/// The resource's configs after `change`, if the resource exists and no deletion protection forbids
+/// it.
 fn altered(
     state: &State,
     resource: &ConfigResource,
@@ -147,7 +149,7 @@ pub(in crate::state) fn changed(
             }
         }
     }
-    check_together(resource, &next)?;
+    check_consistency(resource, &next)?;
     if let ConfigResource::Topic(name) = resource {
         tier::check(state, name, current, &next)?;
     }
@@ -253,11 +255,11 @@ fn apply_op(
         }
         ConfigOpKind::Append | ConfigOpKind::Subtract => {
             let definition = definition(&op.name)?;
-            let word = if op.kind == ConfigOpKind::Append { "APPEND" } else { "SUBTRACT" };
+            let operation = if op.kind == ConfigOpKind::Append { "APPEND" } else { "SUBTRACT" };
             if definition.kind != ConfigKind::List {
                 return Err(Refusal::new(
                     RefusalKind::InvalidConfig,
-                    format!("{word} works on lists only, and {} is not one", op.name),
+                    format!("{operation} works on lists only, and {} is not one", op.name),
                 ));
             }
             let current = configs
@@ -266,7 +268,7 @@ fn apply_op(
             let mut list: Vec<&str> = purlin_settings::entries(current).collect();
             for entry in purlin_settings::entries(given) {
                 if op.kind == ConfigOpKind::Subtract {
-                    list.retain(|have| *have != entry);
+                    list.retain(|existing| *existing != entry);
                 } else if !list.contains(&entry) {
                     list.push(entry);
                 }
@@ -279,7 +281,7 @@ fn apply_op(
 }
 
 fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
-    let (found, of) = match resource {
+    let (definition, resource_kind) = match resource {
         ConfigResource::Topic(_) => (purlin_settings::topic(name), "topic"),
         ConfigResource::Broker(_) => (purlin_settings::broker(name), "broker"),
         ConfigResource::BrokerDefault => {
@@ -288,11 +290,11 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
             (purlin_settings::broker(name).filter(is_shared), "broker")
         }
     };
-    found.ok_or_else(|| {
+    definition.ok_or_else(|| {
         check_changeable(resource, name).err().unwrap_or_else(|| {
             Refusal::new(
                 RefusalKind::InvalidConfig,
-                format!("there is no {of} config named {name}"),
+                format!("there is no {resource_kind} config named {name}"),
             )
         })
     })
@@ -300,8 +302,8 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
 
 fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal> {
     match purlin_settings::change_outcome(name) {
-        Some(ChangeOutcome::Refused(instead)) if !matches!(resource, ConfigResource::Topic(_)) => {
-            let message = format!("{name} cannot be changed while the node runs: {instead}");
+        Some(ChangeOutcome::Refused(advice)) if !matches!(resource, ConfigResource::Topic(_)) => {
+            let message = format!("{name} cannot be changed while the node runs: {advice}");
             Err(Refusal::new(RefusalKind::InvalidRequest, message))
         }
         _ => Ok(()),
@@ -355,17 +357,17 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
 }
 
 /// Refuses values that are valid one by one but contradict each other.
-fn check_together(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), Refusal> {
+fn check_consistency(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), Refusal> {
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }
-    let own = &Only(Some(configs));
-    match (MIN_COMPACTION_LAG_MS.get(own), MAX_COMPACTION_LAG_MS.get(own)) {
-        (least, most) if least > most => Err(Refusal::new(
+    let layer = &Only(Some(configs));
+    match (MIN_COMPACTION_LAG_MS.get(layer), MAX_COMPACTION_LAG_MS.get(layer)) {
+        (min_lag, max_lag) if min_lag > max_lag => Err(Refusal::new(
             RefusalKind::InvalidConfig,
             format!(
-                "conflict topic config setting min.compaction.lag.ms ({least}) > \
-                 max.compaction.lag.ms ({most})"
+                "conflict topic config setting min.compaction.lag.ms ({min_lag}) > \
+                 max.compaction.lag.ms ({max_lag})"
             ),
         )),
         _ => Ok(()),

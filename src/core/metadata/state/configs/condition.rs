@@ -8,6 +8,7 @@ use crate::state::State;
 use purlin_base::types::NodeId;
 use purlin_settings::broker::PUBLISHED_CONDITION;
 
+/// A problem with a node's storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     /// The node's syncs delay writes.
@@ -33,11 +34,11 @@ impl Condition {
 
     /// The condition in force. If most nodes are slow, avoiding them gains nothing.
     pub(crate) fn of(state: &State, node: NodeId) -> Option<Self> {
-        let found = [Self::Slow, Self::Failed]
+        let published = [Self::Slow, Self::Failed]
             .into_iter()
             .find(|condition| condition.is_published(state, node))?;
-        let alike =
-            || state.brokers().filter(|broker| found.is_published(state, broker.id)).count();
-        (found == Self::Failed || 2 * alike() <= state.broker_count()).then_some(found)
+        let count_with_condition =
+            || state.brokers().filter(|broker| published.is_published(state, broker.id)).count();
+        (published == Self::Failed || 2 * count_with_condition() <= state.broker_count()).then_some(published)
     }
 }

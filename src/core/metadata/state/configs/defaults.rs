@@ -2,8 +2,8 @@
 //! value that the table of settings calls [`Safer`] applies on every node.
 //!
 //! A publication is a hidden config of the node's broker resource, as `KEY=VALUE;…`. It therefore
-//! counts while the node is down, and goes when the node is removed. Values that only it kept move
-//! to [`RETAINED_DEFAULTS`], in the same form.
+//! counts while the node is down, and goes when the node is removed. Values that applied only
+//! because of that node move to [`RETAINED_DEFAULTS`], in the same form.
 
 use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
@@ -26,27 +26,27 @@ pub(crate) fn is_published(name: &str) -> bool {
     purlin_settings::broker(name).is_some_and(|setting| setting.listed == Listed::Never)
 }
 
-/// A broker config that decides what is deleted.
-struct Compared {
+/// A broker config that decides what is deleted, and is therefore compared between nodes.
+struct ComparedSetting {
     name: &'static str,
     safer: Safer,
     /// The topic config that it is the default of.
     topic: Option<&'static Setting>,
 }
 
-static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
+static COMPARED_SETTINGS: LazyLock<Vec<ComparedSetting>> = LazyLock::new(|| {
     let compared = |setting: &'static Setting| {
         let topic = setting.topic_config();
-        Some(Compared { name: setting.name(), safer: setting.safer?, topic })
+        Some(ComparedSetting { name: setting.name(), safer: setting.safer?, topic })
     };
     purlin_settings::BROKER.iter().filter_map(compared).collect()
 });
 
-impl Compared {
+impl ComparedSetting {
     /// Whether the majority of the nodes decides this setting. A removed node then does not count,
     /// and each node keeps its own value while any node runs a release that does not publish the
     /// setting.
-    fn is_vote(&self) -> bool {
+    fn is_decided_by_majority(&self) -> bool {
         matches!(self.safer, Safer::Majority { .. })
     }
 
@@ -68,11 +68,11 @@ impl Compared {
     }
 
     /// The value that applies, given the normalised values and how many nodes have each.
-    fn kept<'a>(
+    fn safest_value<'a>(
         &self,
         values: impl Iterator<Item = (&'a String, usize)> + Clone,
     ) -> Option<String> {
-        let found = match self.safer {
+        let safest = match self.safer {
             Safer::Largest { .. } => {
                 values.max_by_key(|(value, _)| value.parse::<u64>().unwrap_or(u64::MAX))
             }
@@ -83,7 +83,7 @@ impl Compared {
             }
             Safer::Majority { tie } => values.max_by_key(|(value, count)| (*count, *value == tie)),
         };
-        found.map(|(value, _)| value.clone())
+        safest.map(|(value, _)| value.clone())
     }
 }
 
@@ -98,11 +98,11 @@ pub struct Difference {
     pub kept: String,
 }
 
-/// The broker configs that [`COMPARED`] can come from, in all their units.
+/// The broker configs that [`COMPARED_SETTINGS`] can come from, in all their units.
 fn keys() -> impl Iterator<Item = &'static str> {
-    COMPARED.iter().flat_map(|compared| {
+    COMPARED_SETTINGS.iter().flat_map(|compared| {
         let synonyms =
-            compared.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
+            compared.topic.into_iter().flat_map(|topic| topic.synonyms).map(|synonym| synonym.name);
         synonyms.chain(compared.topic.is_none().then_some(compared.name))
     })
 }
@@ -112,13 +112,13 @@ fn encode(statics: &StaticConfigs) -> String {
     given.collect::<Vec<_>>().join(";")
 }
 
-/// What a node publishes. A majority setting is stated even at its default, to tell it from one
-/// that the node's release does not publish.
-fn own_text(statics: &StaticConfigs) -> String {
-    let unstated = COMPARED
+/// The text that a node publishes. A majority setting is stated even at its default, to tell it
+/// from one that the node's release does not publish.
+fn publication_text(statics: &StaticConfigs) -> String {
+    let unset = COMPARED_SETTINGS
         .iter()
-        .filter(|compared| compared.is_vote() && !statics.0.contains_key(compared.name));
-    let votes = unstated
+        .filter(|compared| compared.is_decided_by_majority() && !statics.0.contains_key(compared.name));
+    let votes = unset
         .filter_map(|compared| Some(format!("{}={}", compared.name, compared.topic?.default?)));
     let given = Some(encode(statics)).filter(|text| !text.is_empty());
     given.into_iter().chain(votes).collect::<Vec<_>>().join(";")
@@ -154,22 +154,22 @@ pub(crate) fn layers<'a>(
 
 /// The command that publishes a node's settings, unless the metadata has them.
 pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
-    let text = own_text(statics);
-    let mut wanted = vec![(PUBLISHED_DEFAULTS.name, Some(text.as_str()))];
-    wanted.extend(remote_url::publication(state, statics));
-    publish(state, node, wanted)
+    let text = publication_text(statics);
+    let mut desired = vec![(PUBLISHED_DEFAULTS.name, Some(text.as_str()))];
+    desired.extend(remote_url::publication(state, statics));
+    publish(state, node, desired)
 }
 
 /// The command that sets or deletes those of a node's published configs that differ.
 pub(super) fn publish(
     state: &State,
     node: NodeId,
-    mut wanted: Vec<(&str, Option<&str>)>,
+    mut desired: Vec<(&str, Option<&str>)>,
 ) -> Option<Command> {
     let stored = |name: &str| Some(dynamic(state, node)?.get(name)?.as_str());
-    wanted.retain(|(name, value)| stored(name) != *value);
-    let is_due = state.broker(node).is_some() && !wanted.is_empty();
-    is_due.then(|| alter(ConfigResource::Broker(node), wanted))
+    desired.retain(|(name, value)| stored(name) != *value);
+    let is_due = state.broker(node).is_some() && !desired.is_empty();
+    is_due.then(|| alter(ConfigResource::Broker(node), desired))
 }
 
 /// The command that sets these configs, and deletes those without a value.
@@ -195,11 +195,12 @@ fn retained(state: &State) -> ConfigMap {
     values
 }
 
-fn retainable() -> impl Iterator<Item = &'static Compared> {
-    COMPARED.iter().filter(|compared| !compared.is_vote())
+/// The settings whose values outlast the removal of a node.
+fn retainable() -> impl Iterator<Item = &'static ComparedSetting> {
+    COMPARED_SETTINGS.iter().filter(|compared| !compared.is_decided_by_majority())
 }
 
-/// Checks a value of [`RETAINED_DEFAULTS`]: a typo would drop what it keeps.
+/// Checks a value of [`RETAINED_DEFAULTS`]: a typo would delete the records that it retains.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
         retainable().any(|compared| compared.name == name && compared.normalised(value) == value)
@@ -259,21 +260,21 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
         ids.filter_map(|id| Some((id, published(state, id)?)))
     };
     // This runs for every partition that is configured, and nodes nearly always agree.
-    let own = own_text(statics);
-    let is_like_own = |(id, text): (NodeId, &String)| {
+    let local_text = publication_text(statics);
+    let matches_local = |(id, text): (NodeId, &String)| {
         let [theirs, ours] = [id, node].map(|id| dynamic(state, id));
         let is_same =
             |key: &str| theirs.and_then(|map| map.get(key)) == ours.and_then(|map| map.get(key));
-        *text == own && keys().all(is_same)
+        *text == local_text && keys().all(is_same)
     };
     let retained = retained(state);
-    if retained.is_empty() && others().all(is_like_own) {
+    if retained.is_empty() && others().all(matches_local) {
         return Vec::new();
     }
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect_tree();
-    all.insert(node, decode(&own));
-    let compare = |compared: &Compared| {
-        if compared.is_vote() && all.values().any(|statics| !statics.0.contains_key(compared.name))
+    all.insert(node, decode(&local_text));
+    let compare = |compared: &ComparedSetting| {
+        if compared.is_decided_by_majority() && all.values().any(|statics| !statics.0.contains_key(compared.name))
         {
             return None;
         }
@@ -281,34 +282,35 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
         for (id, statics) in &all {
             nodes.entry(compared.value_in(&layers(state, *id, statics))).or_default().push(*id);
         }
-        let keeps_more = |old: &String| {
+        let retains_more = |old: &String| {
             nodes
                 .keys()
-                .any(|new| compared.kept([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
+                .any(|new| compared.safest_value([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
         };
         if let Some(old) =
-            retained.get(compared.name).map(|old| compared.normalised(old)).filter(keeps_more)
+            retained.get(compared.name).map(|old| compared.normalised(old)).filter(retains_more)
         {
             nodes.entry(old).or_default();
         }
-        let kept = compared.kept(nodes.iter().map(|(value, ids)| (value, ids.len())))?;
+        let kept = compared.safest_value(nodes.iter().map(|(value, ids)| (value, ids.len())))?;
         (nodes.len() > 1).then_some(Difference { name: compared.name, nodes, kept })
     };
-    COMPARED.iter().filter_map(compare).collect()
+    COMPARED_SETTINGS.iter().filter_map(compare).collect()
 }
 
-/// The broker layer of `node` with the values that keep more, if any setting differs.
+/// The dynamic configs of `node`, overlaid with the safest value of each setting on which the nodes
+/// differ. Returns `None` if all agree.
 pub(crate) fn broker_layer(
     state: &State,
     node: NodeId,
     statics: &StaticConfigs,
 ) -> Option<ConfigMap> {
-    let found = differences(state, node, statics);
-    if found.is_empty() || Mutant::LocalDefaultsDelete.is_active() {
+    let differing = differences(state, node, statics);
+    if differing.is_empty() || Mutant::LocalDefaultsDelete.is_active() {
         return None;
     }
     let mut layer = dynamic(state, node).cloned().unwrap_or_default();
-    layer.extend(found.into_iter().map(|one| (one.name.to_owned(), one.kept)));
+    layer.extend(differing.into_iter().map(|difference| (difference.name.to_owned(), difference.kept)));
     Some(layer)
 }
 
@@ -318,12 +320,12 @@ pub(super) fn in_cluster<T>(
     topic: &ConfigMap,
     read: impl FnOnce(&ConfigLayers<'_>) -> T,
 ) -> T {
-    let any =
+    let publisher =
         state.brokers().find_map(|broker| Some((broker.id, decode(published(state, broker.id)?))));
-    let (node, statics) = any.unwrap_or((NodeId(-1), StaticConfigs::default()));
-    let own = layers(state, node, &statics);
-    let kept = broker_layer(state, node, &statics);
-    read(&ConfigLayers { topic: Some(topic), broker: kept.as_ref().or(own.broker), ..own })
+    let (node, statics) = publisher.unwrap_or((NodeId(-1), StaticConfigs::default()));
+    let node_layers = layers(state, node, &statics);
+    let safest_layer = broker_layer(state, node, &statics);
+    read(&ConfigLayers { topic: Some(topic), broker: safest_layer.as_ref().or(node_layers.broker), ..node_layers })
 }
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
@@ -340,6 +342,7 @@ fn has_policy(list: &str, policy: &str) -> bool {
     list.split(',').any(|entry| entry.trim().eq_ignore_ascii_case(policy))
 }
 
+/// The cleanup policies that pass the filter, as the value of a config.
 fn policies(is_included: impl Fn(&str) -> bool) -> String {
     let included = ["compact", "delete"].into_iter().filter(|policy| is_included(policy));
     included.collect::<Vec<_>>().join(",")
@@ -399,7 +402,7 @@ mod tests {
 
     #[test]
     fn a_node_that_lacks_any_deleting_setting_applies_the_same_value() {
-        for Compared { name, safer, .. } in &*COMPARED {
+        for ComparedSetting { name, safer, .. } in &*COMPARED_SETTINGS {
             let value = match safer {
                 Safer::Largest { .. } => "2000000000",
                 Safer::Shared => "compact",

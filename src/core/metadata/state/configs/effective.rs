@@ -92,18 +92,18 @@ impl<'a> ConfigLayers<'a> {
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
-            let own = self.own(row).map(|value| synonym(row, value, ConfigSource::Topic));
-            let behind =
+            let topic_override = self.topic_override(row).map(|value| synonym(row, value, ConfigSource::Topic));
+            let broker_settings =
                 row.synonyms.iter().filter_map(|synonym| purlin_settings::broker(synonym.name));
-            let mut synonyms = Vec::from_iter(own);
+            let mut synonyms = Vec::from_iter(topic_override);
             synonyms
-                .extend(behind.flat_map(|setting| self.broker_synonyms(setting, self.replicas)));
+                .extend(broker_settings.flat_map(|setting| self.broker_synonyms(setting, self.replicas)));
             // A more specific layer wins, whichever synonym it sets. Within a layer the first
             // synonym wins, which the stable sort preserves.
             synonyms.sort_dyn_by_key(|synonym| synonym.source);
             entry(row, self.topic_value_and_source(row), synonyms)
         };
-        let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();
+        let is_shown = |row: &&Setting| row.listed == Listed::Always || self.topic_override(row).is_some();
         purlin_settings::TOPIC.iter().filter(is_shown).map(describe).collect()
     }
 
@@ -124,7 +124,7 @@ impl<'a> ConfigLayers<'a> {
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Option<String> {
         let row = purlin_settings::broker(name).filter(|row| row.listed == Listed::Always)?;
-        self.broker_given(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
+        self.configured_broker_value(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
     }
 
     /// `max.connections` and `max.connections.per.ip`. Each is at least 1, so that an operator can
@@ -135,9 +135,9 @@ impl<'a> ConfigLayers<'a> {
 
     /// The connections that one address may have: its override, or else `max.connections.per.ip`.
     pub fn connection_limit_of(&self, address: IpAddr) -> usize {
-        let overrides = self.broker_given(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
-        let own = overrides.and_then(|list| purlin_settings::address_limits::find(&list, address));
-        own.unwrap_or_else(|| self.connection_limits().1)
+        let overrides = self.configured_broker_value(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
+        let address_limit = overrides.and_then(|list| purlin_settings::address_limits::find(&list, address));
+        address_limit.unwrap_or_else(|| self.connection_limits().1)
     }
 
     /// The value of a topic config as it was written, for code that passes it on.
@@ -146,7 +146,7 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// What the topic itself sets.
-    fn own(&self, row: &Setting) -> Option<&'a str> {
+    fn topic_override(&self, row: &Setting) -> Option<&'a str> {
         self.topic?.get(row.name()).map(String::as_str)
     }
 
@@ -154,36 +154,36 @@ impl<'a> ConfigLayers<'a> {
     /// agree is not taken from one node, and a value that an upgrade has stored yields to a node's
     /// setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
-        let own = purlin_settings::owner(name) != Owner::TopicOrCluster;
-        let yields =
+        let is_per_node = purlin_settings::owner(name) != Owner::TopicOrCluster;
+        let static_wins =
             migration::yields(self.broker_default, name) && self.statics.0.contains_key(name);
         [
-            (self.broker.filter(|_| own), ConfigSource::Broker),
-            (self.broker_default.filter(|_| !yields), ConfigSource::BrokerDefault),
-            (own.then_some(&self.statics.0), ConfigSource::StaticBroker),
+            (self.broker.filter(|_| is_per_node), ConfigSource::Broker),
+            (self.broker_default.filter(|_| !static_wins), ConfigSource::BrokerDefault),
+            (is_per_node.then_some(&self.statics.0), ConfigSource::StaticBroker),
         ]
     }
 
     /// The value of a config that is set nowhere.
     fn default_of(&self, row: &Setting, replicas: usize) -> Option<Cow<'static, str>> {
-        let alone = self.brokers <= 1;
+        let is_single_node = self.brokers <= 1;
         Some(Cow::from(match row.unset {
             Unset::InsyncMin => insync_min_of(None, replicas).to_string(),
             Unset::Replicas => self.brokers.clamp(1, 3).to_string(),
-            Unset::ZeroAlone if alone => "0".to_owned(),
-            Unset::Shards if alone => limits::GROUP_SHARDS_ALONE.to_string(),
+            Unset::ZeroAlone if is_single_node => "0".to_owned(),
+            Unset::Shards if is_single_node => limits::GROUP_SHARDS_ALONE.to_string(),
             _ => return row.fixed_default(),
         }))
     }
 
     fn topic_value_and_source(&self, row: &Setting) -> (Option<String>, ConfigSource) {
-        let (value, source) = self.topic_given(row).unzip();
+        let (value, source) = self.configured_topic_value(row).unzip();
         let value = value.or_else(|| self.default_of(row, self.replicas));
         (value.map(Cow::into_owned), source.unwrap_or(ConfigSource::Default))
     }
 
-    fn topic_given(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
-        self.own(row).map(|own| (own.into(), ConfigSource::Topic)).or_else(|| self.inherited(row))
+    fn configured_topic_value(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
+        self.topic_override(row).map(|topic_override| (topic_override.into(), ConfigSource::Topic)).or_else(|| self.inherited(row))
     }
 
     /// What the broker's configs set for a topic or group config.
@@ -206,7 +206,7 @@ impl<'a> ConfigLayers<'a> {
         None
     }
 
-    fn broker_given(&self, row: &Setting) -> Option<Cow<'a, str>> {
+    fn configured_broker_value(&self, row: &Setting) -> Option<Cow<'a, str>> {
         let mut layers = self.broker_layers(row.name()).into_iter();
         layers.find_map(|(map, _)| map?.get(row.name())).map(Cow::from)
     }
@@ -222,14 +222,14 @@ impl<'a> ConfigLayers<'a> {
 }
 
 /// The scopes of broker configs.
-trait OfBroker {}
-impl OfBroker for purlin_settings::ReadOnly {}
-impl OfBroker for purlin_settings::PerBroker {}
-impl OfBroker for purlin_settings::ClusterWide {}
+trait BrokerScope {}
+impl BrokerScope for purlin_settings::ReadOnly {}
+impl BrokerScope for purlin_settings::PerBroker {}
+impl BrokerScope for purlin_settings::ClusterWide {}
 
-impl<S: OfBroker> Source<S> for ConfigLayers<'_> {
+impl<S: BrokerScope> Source<S> for ConfigLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
-        self.broker_given(row)
+        self.configured_broker_value(row)
     }
 
     fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
@@ -239,7 +239,7 @@ impl<S: OfBroker> Source<S> for ConfigLayers<'_> {
 
 impl Source<purlin_settings::Topic> for ConfigLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
-        Some(self.topic_given(row)?.0)
+        Some(self.configured_topic_value(row)?.0)
     }
 
     fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {

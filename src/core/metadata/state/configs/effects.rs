@@ -16,8 +16,8 @@ use purlin_base::types::NodeId;
 ///
 /// - `unclean.leader.election.enable` may give a leader to partitions without one.
 /// - `min.insync.replicas` decides about the ELR. A lower one empties it where enough are in sync.
-///   After a higher one, a leader that has not heard of it must not shrink its ISR into an ELR that
-///   it does not count with, so every partition gets a new partition epoch.
+///   After a higher one, a leader that still uses the old value must not shrink its ISR, so every
+///   partition gets a new partition epoch.
 /// - Once `write.caching` is off, an unclean stop no longer removes a replica from the ELR. A
 ///   replica that is down may have acknowledged records that it never synced, so where another one
 ///   leads it leaves the ELR now. (Where nobody leads the change is refused: [`check_caching`].)
@@ -29,7 +29,7 @@ pub(super) fn apply_to_partitions<'a>(
     changed: impl Iterator<Item = &'a ConfigResource>,
     delta: &mut Delta,
 ) {
-    let mut drain = false;
+    let mut moves_leaders = false;
     for resource in changed {
         if before.configs(resource) == state.configs(resource) {
             continue;
@@ -44,21 +44,21 @@ pub(super) fn apply_to_partitions<'a>(
                 topics.iter().for_each(|topic| topic_changed(before, state, topic, delta));
             }
             ConfigResource::Broker(id) => {
-                drain |=
+                moves_leaders |=
                     before.broker_flags(*id).is_draining() != state.broker_flags(*id).is_draining();
-                drain |= state.brokers().any(|broker| {
+                moves_leaders |= state.brokers().any(|broker| {
                     Condition::of(before, broker.id) != Condition::of(state, broker.id)
                 });
             }
         }
     }
-    if drain {
+    if moves_leaders {
         let statuses = BrokerStatuses::of(state);
-        let concerned = |partition: &Partition| {
+        let is_affected = |partition: &Partition| {
             partition.leader.is_some_and(|leader| statuses.get(leader).draining)
                 || partition.isr.iter().any(|id| statuses.get(*id).slow)
         };
-        sweep::sweep(state, delta, &statuses, concerned, |election, _, partition| {
+        sweep::sweep(state, delta, &statuses, is_affected, |election, _, partition| {
             let before = partition.clone();
             election.settle(partition, &before, &[])
         });
@@ -78,17 +78,17 @@ pub(super) fn check_caching(
             shared_config_of(state, name, Some(configs), default)
         }
         ConfigResource::BrokerDefault => {
-            let own = state.configs(&ConfigResource::Topic(topic.name.clone()));
-            shared_config_of(state, &topic.name, own, Some(configs))
+            let topic_configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
+            shared_config_of(state, &topic.name, topic_configs, Some(configs))
         }
         _ => shared_config(state, &topic.name),
     };
     for topic in state.topics() {
-        let off = shared_config(state, &topic.name).write_caching && !next(topic).write_caching;
-        let undecided = |(_, partition): &(_, &Partition)| {
+        let turns_off = shared_config(state, &topic.name).write_caching && !next(topic).write_caching;
+        let awaits_election = |(_, partition): &(_, &Partition)| {
             partition.leader.is_none() && !partition.elr.is_empty()
         };
-        if off && let Some((index, _)) = topic.partitions().find(undecided) {
+        if turns_off && let Some((index, _)) = topic.partitions().find(awaits_election) {
             return Err(Refusal::new(
                 RefusalKind::PolicyViolation,
                 format!(
@@ -116,19 +116,19 @@ fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut D
         |_| true,
         |election, new, partition| {
             let before = partition.clone();
-            let synced_less = old.write_caching && !new.write_caching && partition.leader.is_some();
-            let down = |id: &NodeId| synced_less && !statuses.get(*id).unfenced;
+            let caching_turned_off = old.write_caching && !new.write_caching && partition.leader.is_some();
+            let down = |id: &NodeId| caching_turned_off && !statuses.get(*id).unfenced;
             let old_min = insync_min(old.insync_replicas_min, partition);
             let new_min = insync_min(new.insync_replicas_min, partition);
-            let now_suffices = (new_min..old_min).contains(&partition.isr.len());
+            let isr_now_suffices = (new_min..old_min).contains(&partition.isr.len());
             let excluded: Vec<NodeId> =
-                partition.elr.iter().copied().filter(|id| now_suffices || down(id)).collect();
+                partition.elr.iter().copied().filter(|id| isr_now_suffices || down(id)).collect();
             let raised = new_min > old_min;
-            let settled = election.settle(partition, &before, &excluded);
-            if raised && !settled {
+            let changed = election.settle(partition, &before, &excluded);
+            if raised && !changed {
                 partition.partition_epoch = partition.partition_epoch.next();
             }
-            settled || raised
+            changed || raised
         },
     );
 }

@@ -12,30 +12,31 @@ use std::borrow::Cow;
 /// The session timeout and the heartbeat interval of one type of group.
 type Timeouts = [Key<i32, Group>; 2];
 
+/// The configs of one group, with the broker's layers as their fallback.
 pub(super) struct GroupLayers<'a> {
-    pub(super) own: Option<&'a ConfigMap>,
+    pub(super) group_configs: Option<&'a ConfigMap>,
     pub(super) broker: &'a ConfigLayers<'a>,
 }
 
 impl Source<Group> for GroupLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
-        let own = match row.bounds {
-            Some([min, max]) => self.number(row).map(|own| {
-                own.max(min.get(self.broker)).min(max.get(self.broker)).to_string().into()
+        let value = match row.bounds {
+            Some([min, max]) => self.number(row).map(|value| {
+                value.max(min.get(self.broker)).min(max.get(self.broker)).to_string().into()
             }),
             None => self.text(row).map(Cow::from),
         };
-        own.or_else(|| Some(self.broker.inherited(row)?.0))
+        value.or_else(|| Some(self.broker.inherited(row)?.0))
     }
 }
 
 impl<'a> GroupLayers<'a> {
     pub(super) fn of(state: &'a State, broker: &'a ConfigLayers<'a>, group: &str) -> Self {
-        Self { own: state.named_configs(&Named::Group(group.to_owned())), broker }
+        Self { group_configs: state.named_configs(&Named::Group(group.to_owned())), broker }
     }
 
     fn text(&self, row: &Setting) -> Option<&String> {
-        self.own?.get(row.name())
+        self.group_configs?.get(row.name())
     }
 
     fn number(&self, row: &Setting) -> Option<i32> {
@@ -67,10 +68,10 @@ impl<'a> GroupLayers<'a> {
     }
 
     pub(super) fn check_bounds(&self, row: &Setting) -> Result<(), String> {
-        let Some((own, [lower, upper])) = self.number(row).zip(row.bounds) else { return Ok(()) };
+        let Some((value, [lower, upper])) = self.number(row).zip(row.bounds) else { return Ok(()) };
         match (row.name(), lower.get(self.broker), upper.get(self.broker)) {
-            (name, min, _) if own < min => Err(format!("{name} must be at least {min} ({lower})")),
-            (name, _, max) if own > max => Err(format!("{name} must be at most {max} ({upper})")),
+            (name, min, _) if value < min => Err(format!("{name} must be at least {min} ({lower})")),
+            (name, _, max) if value > max => Err(format!("{name} must be at most {max} ({upper})")),
             _ => Ok(()),
         }
     }

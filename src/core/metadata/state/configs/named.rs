@@ -38,7 +38,7 @@ impl NamedUpdate {
 
     /// A group's dead-letter settings before and after.
     pub fn dead_letters(&self, broker: &ConfigLayers<'_>) -> [Option<share::DeadLetters>; 2] {
-        [&self.before, &self.after].map(|own| share::DeadLetters::of(own, broker))
+        [&self.before, &self.after].map(|group_configs| share::DeadLetters::of(group_configs, broker))
     }
 
     /// Sets or removes the user whose rights the dead letters have.
@@ -99,7 +99,7 @@ pub fn validate(
             if is_malformed { invalid_config(message) } else { rejected(message) }
         })?;
     }
-    let layers = GroupLayers { own: Some(&after), broker };
+    let layers = GroupLayers { group_configs: Some(&after), broker };
     if is_group { check_group(state, &layers, &before) } else { check_match(&after) }
         .map_err(invalid_config)?;
     let mut update = NamedUpdate { resource: resource.clone(), before, after };

@@ -34,8 +34,8 @@ impl State {
     }
 }
 
-/// Refuses configs under which a protected topic would keep less. The current configs say what is
-/// protected, so one request cannot both lift the protection and destroy records.
+/// Refuses configs under which a protected topic would retain fewer records. The current configs
+/// say what is protected, so one request cannot both lift the protection and destroy records.
 pub(super) fn check(
     state: &State,
     resource: &ConfigResource,
@@ -43,30 +43,30 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     let empty = ConfigMap::new();
     let current = state.configs(resource).unwrap_or(&empty);
-    let harmed = match resource {
+    let affected_topic = match resource {
         ConfigResource::Topic(name) if is_protected(current) => {
             let topic = state.topic_by_name(name.as_str());
             let is_copy = topic.is_some_and(|topic| state.mirrors().is_mirrored(topic.id));
-            let follows = is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
+            let follows_source = is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();
-            let is_harmed = losses.any(|loss| !follows || loss == Loss::RemoteTier)
+            let loses_records = losses.any(|loss| !follows_source || loss == Loss::RemoteTier)
                 || !Pauses::of(next).includes(&Pauses::of(current));
-            is_harmed.then_some(name)
+            loses_records.then_some(name)
         }
         ConfigResource::Topic(_) => None,
         _ if changes_defaults(current, next) => {
             let mut after = state.clone();
             super::store(&mut after, resource, next.clone(), &mut Delta::default());
-            state.all_configs().find_map(|(resource, own)| match resource {
-                ConfigResource::Topic(name) if is_protected(own) => {
-                    destructive_losses((state, own), (&after, own)).first().map(|_| name)
+            state.all_configs().find_map(|(resource, topic_configs)| match resource {
+                ConfigResource::Topic(name) if is_protected(topic_configs) => {
+                    destructive_losses((state, topic_configs), (&after, topic_configs)).first().map(|_| name)
                 }
                 _ => None,
             })
         }
         _ => None,
     };
-    harmed.map_or(Ok(()), |topic| Err(refusal(topic)))
+    affected_topic.map_or(Ok(()), |topic| Err(refusal(topic)))
 }
 
 /// Whether a default that can destroy records changes. The settings that a node publishes do not
@@ -157,9 +157,9 @@ mod tests {
         assert!(!is_refused(&mut script, topic("t"), "retention.ms=-1"));
         assert!(!is_refused(&mut script, cluster(), "log.retention.ms=5"));
 
-        let own = StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
-        script.apply(defaults::publication(&script.state, NodeId(1), &own).expect("new"));
-        assert_eq!(defaults::publication(&script.state, NodeId(1), &own), None, "it was stored");
+        let topic_configs = StaticConfigs([("log.retention.bytes".to_owned(), "5".to_owned())].into());
+        script.apply(defaults::publication(&script.state, NodeId(1), &topic_configs).expect("new"));
+        assert_eq!(defaults::publication(&script.state, NodeId(1), &topic_configs), None, "it was stored");
     }
 
     #[test]

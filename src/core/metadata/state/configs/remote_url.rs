@@ -12,39 +12,39 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The nodes that have each URL, in the order of their ids.
-pub(crate) type Votes<'a> = BTreeMap<&'a str, Vec<NodeId>>;
+pub(crate) type NodesByUrl<'a> = BTreeMap<&'a str, Vec<NodeId>>;
 
-fn votes<'a>(state: &'a State, key: &str) -> Votes<'a> {
-    let mut votes = Votes::new();
+fn nodes_by_url<'a>(state: &'a State, key: &str) -> NodesByUrl<'a> {
+    let mut nodes_by_url = NodesByUrl::new();
     for broker in state.brokers() {
         let configs = state.configs(&ConfigResource::Broker(broker.id));
         if let Some(url) = configs.and_then(|configs| configs.get(key)) {
-            votes.entry(url).or_default().push(broker.id);
+            nodes_by_url.entry(url).or_default().push(broker.id);
         }
     }
-    votes
+    nodes_by_url
 }
 
-fn winner(votes: Votes<'_>) -> Option<&str> {
+fn most_common(nodes_by_url: NodesByUrl<'_>) -> Option<&str> {
     let rank = |ids: &[NodeId]| (ids.len(), Reverse(ids.iter().min().copied()));
-    votes.into_iter().max_by_key(|(_, ids)| rank(ids)).map(|(url, _)| url)
+    nodes_by_url.into_iter().max_by_key(|(_, ids)| rank(ids)).map(|(url, _)| url)
 }
 
 /// The URLs that nodes have in their own settings.
-pub fn configured(state: &State) -> Votes<'_> {
-    votes(state, PUBLISHED_REMOTE_URL.name)
+pub fn configured(state: &State) -> NodesByUrl<'_> {
+    nodes_by_url(state, PUBLISHED_REMOTE_URL.name)
 }
 
 /// The URL that applies on every node. In a tie, the lowest node id decides.
 pub fn in_force(state: &State) -> Option<&str> {
-    winner(configured(state)).or_else(|| winner(votes(state, PUBLISHED_REMOTE_URL_INHERITED.name)))
+    most_common(configured(state)).or_else(|| most_common(nodes_by_url(state, PUBLISHED_REMOTE_URL_INHERITED.name)))
 }
 
-/// A node's own setting. A final slash makes no other URL.
-pub(super) fn own(statics: &StaticConfigs) -> Option<&str> {
+/// A node's own setting. A trailing slash is ignored.
+pub(super) fn local_url(statics: &StaticConfigs) -> Option<&str> {
     let url = statics.0.get(REMOTE_URL.name)?.trim();
-    let bare = url.strip_suffix('/').filter(|bare| !bare.ends_with('/')).unwrap_or(url);
-    (!bare.is_empty()).then_some(bare)
+    let trimmed = url.strip_suffix('/').filter(|trimmed| !trimmed.ends_with('/')).unwrap_or(url);
+    (!trimmed.is_empty()).then_some(trimmed)
 }
 
 /// The hidden configs that a node with these settings should have.
@@ -52,16 +52,16 @@ pub(super) fn publication<'a>(
     state: &'a State,
     statics: &'a StaticConfigs,
 ) -> [(&'static str, Option<&'a str>); 2] {
-    let own = own(statics);
+    let local_url = local_url(statics);
     let is_needed = || {
         !configured(state).is_empty()
             || state.topics().any(|topic| tier::is_tiered(state, &topic.name))
     };
     [
-        (PUBLISHED_REMOTE_URL.name, own),
+        (PUBLISHED_REMOTE_URL.name, local_url),
         (
             PUBLISHED_REMOTE_URL_INHERITED.name,
-            in_force(state).filter(|_| own.is_none() && is_needed()),
+            in_force(state).filter(|_| local_url.is_none() && is_needed()),
         ),
     ]
 }

@@ -82,9 +82,9 @@ impl ShareSettings {
             key_order: group::SHARE_ORDERING.has(layers, "key"),
             delays: group::SHARE_DELAY_ENABLE.get(layers),
             has_delay_config: layers
-                .own
-                .is_some_and(|own| own.contains_key(group::SHARE_DELAY_ENABLE.name)),
-            dead_letters: layers.own.and_then(|own| DeadLetters::of(own, broker)),
+                .group_configs
+                .is_some_and(|group_configs| group_configs.contains_key(group::SHARE_DELAY_ENABLE.name)),
+            dead_letters: layers.group_configs.and_then(|group_configs| DeadLetters::of(group_configs, broker)),
             session_timeout_ms: group::SHARE_SESSION_TIMEOUT_MS.get(layers),
             heartbeat_interval_ms: group::SHARE_HEARTBEAT_INTERVAL_MS.get(layers),
             assignment_interval_ms: group::SHARE_ASSIGNMENT_INTERVAL_MS.get(layers),
@@ -113,13 +113,13 @@ impl OffsetReset {
 }
 
 impl DeadLetters {
-    pub(super) fn of(own: &ConfigMap, broker: &ConfigLayers<'_>) -> Option<Self> {
-        let layers = &GroupLayers { own: Some(own), broker };
+    pub(super) fn of(group_configs: &ConfigMap, broker: &ConfigLayers<'_>) -> Option<Self> {
+        let layers = &GroupLayers { group_configs: Some(group_configs), broker };
         Some(DeadLetters {
             topic: DEAD_LETTER_TOPIC.given(layers).filter(|name| !name.is_empty())?,
             copies_record: group::DEAD_LETTER_COPY.get(layers),
             prefix: DEAD_LETTER_PREFIX.get(broker),
-            author: own.get(DEAD_LETTER_AUTHOR).cloned(),
+            author: group_configs.get(DEAD_LETTER_AUTHOR).cloned(),
             auto_create: DEAD_LETTER_CREATE.get(broker),
         })
     }

@@ -31,7 +31,7 @@ impl SharedConfig {
     /// The values, given what is set for the topic and for all brokers.
     #[must_use]
     pub fn of(topic: Option<&ConfigMap>, broker_default: Option<&ConfigMap>) -> Self {
-        let layers = &Agreed([topic, broker_default]);
+        let layers = &SharedLayers([topic, broker_default]);
         Self {
             insync_replicas_min: MIN_INSYNC_REPLICAS.given(layers),
             unclean_leader_election: UNCLEAN_LEADER_ELECTION_ENABLE.get(layers),
@@ -41,9 +41,9 @@ impl SharedConfig {
 }
 
 /// The two layers that all nodes share. These configs have the same name in both.
-struct Agreed<'a>([Option<&'a ConfigMap>; 2]);
+struct SharedLayers<'a>([Option<&'a ConfigMap>; 2]);
 
-impl Source<Topic> for Agreed<'_> {
+impl Source<Topic> for SharedLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
         self.0.into_iter().find_map(|map| map?.get(row.name())).map(Cow::from)
     }

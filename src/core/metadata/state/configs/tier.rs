@@ -47,14 +47,14 @@ pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
 
 /// The three limits by age, or the three by size.
 #[derive(Clone, Copy)]
-struct Limits {
+struct RetentionLimits {
     total: i64,
     local: i64,
     lag: i64,
 }
 
-impl Limits {
-    fn read(layers: &ConfigLayers<'_>, [total, local, lag]: Keys) -> Self {
+impl RetentionLimits {
+    fn read(layers: &ConfigLayers<'_>, [total, local, lag]: LimitKeys) -> Self {
         Self { total: total.get(layers), local: local.get(layers), lag: lag.get(layers) }
     }
 
@@ -67,14 +67,14 @@ impl Limits {
     }
 }
 
-type Keys = &'static [Key<i64, Topic>; 3];
-const BY_AGE: Keys = &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
-const BY_SIZE: Keys =
+type LimitKeys = &'static [Key<i64, Topic>; 3];
+const BY_AGE: LimitKeys = &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
+const BY_SIZE: LimitKeys =
     &[topic::RETENTION_BYTES, topic::LOCAL_RETENTION_BYTES, topic::REMOTE_COPY_LAG_BYTES];
 
 /// The configs of a topic that is tiered.
 pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
-    let [ms, bytes] = [BY_AGE, BY_SIZE].map(|keys| Limits::read(layers, keys).resolved());
+    let [ms, bytes] = [BY_AGE, BY_SIZE].map(|keys| RetentionLimits::read(layers, keys).resolved());
     let is_delayed = ms.lag != 0 && bytes.lag != 0 && (ms.lag > 0 || bytes.lag > 0);
     TierConfig {
         total: if topic::CLEANUP_POLICY.has(layers, "delete") {
@@ -90,7 +90,7 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
 
 /// The node's settings for tiering. A quota that is not set is `i64::MAX`.
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
-    let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
+    let url = remote_url::in_force(state).or_else(|| remote_url::local_url(layers.statics));
     let by_default =
         state.bucket().has_grace_by_default.then(|| broker::REMOTE_DELETE_GRACE_MS.default());
     let grace_ms = broker::REMOTE_DELETE_GRACE_MS.given(layers).or(by_default);
@@ -125,7 +125,7 @@ pub(super) fn check(
         .any(|configs| configs.get(RESTORE_CONFIG).is_some_and(|value| !value.is_empty()));
     let is_compacted = topic::CLEANUP_POLICY.has(&Only(Some(next)), "compact");
     if SNAPSHOT.get(&Only(Some(next))) && !SNAPSHOT.get(&Only(Some(current))) && !is_restored {
-        obstacle(state, topic, SNAPSHOT.name).map(refusal).map_or(Ok(()), Err)?;
+        upload_refusal(state, topic, SNAPSHOT.name).map(refusal).map_or(Ok(()), Err)?;
     }
     let problem = match (is_enabled(Some(current)), is_enabled(Some(next))) {
         (true, false) if !DELETE_ON_DISABLE.get(&Only(Some(next))) => Some(format!(
@@ -133,8 +133,8 @@ pub(super) fn check(
              or keep the data readable with {ENABLE}=true and {COPY_DISABLE}=true"
         )),
         (_, false) => None,
-        (false, true) if obstacle(state, topic, ENABLE.name).is_some() => {
-            obstacle(state, topic, ENABLE.name)
+        (false, true) if upload_refusal(state, topic, ENABLE.name).is_some() => {
+            upload_refusal(state, topic, ENABLE.name)
         }
         // A restored topic's source may have got conflicting defaults after the topic was
         // validated.
@@ -142,15 +142,15 @@ pub(super) fn check(
         (false, true) => conflicts(next).into_iter().next(),
         // A conflict that came from a later default must not block other changes.
         (true, true) => {
-            let known = conflicts(current);
-            conflicts(next).into_iter().find(|conflict| !known.contains(conflict))
+            let existing = conflicts(current);
+            conflicts(next).into_iter().find(|conflict| !existing.contains(conflict))
         }
     };
     problem.map(refusal).map_or(Ok(()), Err)
 }
 
-/// Why `config` cannot put the topic into the bucket.
-fn obstacle(state: &State, topic: &TopicName, config: &str) -> Option<String> {
+/// Why `config`, which uploads the topic to the bucket, cannot be enabled.
+fn upload_refusal(state: &State, topic: &TopicName, config: &str) -> Option<String> {
     if INTERNAL_TOPICS.contains(&topic.as_str()) {
         return Some(format!("{topic} is an internal topic, and cannot have {config}=true"));
     }
@@ -164,35 +164,35 @@ fn obstacle(state: &State, topic: &TopicName, config: &str) -> Option<String> {
 
 /// The rules that a tiered topic with these configs breaks.
 fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     if topic::CLEANUP_POLICY.has(layers, "compact") {
-        let is_own = topic::CLEANUP_POLICY.given(&Only(layers.topic)).is_some();
-        let whose = if is_own { "" } else { "the default " };
-        found.push(format!(
+        let is_set_on_topic = topic::CLEANUP_POLICY.given(&Only(layers.topic)).is_some();
+        let whose = if is_set_on_topic { "" } else { "the default " };
+        problems.push(format!(
             "a topic with {ENABLE}=true cannot be compacted, but {whose}cleanup.policy has \
              compact: set cleanup.policy=delete, or use {SNAPSHOT}=true instead"
         ));
     }
     for keys @ [total_name, local_name, lag_name] in [BY_SIZE, BY_AGE] {
-        let limits @ Limits { total, local, lag } = Limits::read(layers, keys);
+        let limits @ RetentionLimits { total, local, lag } = RetentionLimits::read(layers, keys);
         if total >= 0 && (local == UNLIMITED || local > total) {
-            found.push(format!(
+            problems.push(format!(
                 "{local_name} cannot be '{local}': it must not keep more than {total_name} ({total})"
             ));
         }
-        let kept = limits.resolved().local;
-        if (0..lag).contains(&kept) {
-            found
-                .push(format!("{lag_name} cannot be '{lag}': it is at most {local_name} ({kept})"));
+        let local_limit = limits.resolved().local;
+        if (0..lag).contains(&local_limit) {
+            problems
+                .push(format!("{lag_name} cannot be '{lag}': it is at most {local_name} ({local_limit})"));
         }
         if COPY_DISABLE.get(layers) && ![AS_TOTAL, total].contains(&local) {
-            found.push(format!(
+            problems.push(format!(
                 "{local_name} cannot be '{local}' with {COPY_DISABLE}=true, because nothing more \
                  is uploaded: set it to -2, or to {total_name} ({total})"
             ));
         }
     }
-    found
+    problems
 }
 
 #[cfg(test)]

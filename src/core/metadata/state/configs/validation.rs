@@ -30,28 +30,28 @@ pub struct Validation {
 impl Validation {
     /// The topic's validation, or `None` if it validates neither keys nor values.
     pub fn of(state: &State, topic: &TopicName) -> Option<Self> {
-        let own = &Only(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
-        let part = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {
-            flag.get(own).then(|| {
-                match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(own, name)) {
+        let configs = &Only(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
+        let strategy_if_enabled = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {
+            flag.get(configs).then(|| {
+                match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(configs, name)) {
                     Some(3..=5) => SubjectStrategy::RecordName,
                     Some(6..) => SubjectStrategy::TopicRecordName,
                     _ => SubjectStrategy::TopicName,
                 }
             })
         };
-        let key = part(
+        let key = strategy_if_enabled(
             topic::CONFLUENT_KEY_SCHEMA_VALIDATION,
             topic::CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
         );
-        let value = part(
+        let value = strategy_if_enabled(
             topic::CONFLUENT_VALUE_SCHEMA_VALIDATION,
             topic::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
         );
         key.or(value).map(|_| Self {
             key,
             value,
-            is_full: topic::SCHEMA_VALIDATION_MODE.has(own, "full"),
+            is_full: topic::SCHEMA_VALIDATION_MODE.has(configs, "full"),
         })
     }
 }

@@ -17,10 +17,11 @@ pub fn stored(state: &State) -> Option<usize> {
     METADATA_VOTERS_TARGET.get(&Only(state.configs(&ConfigResource::BrokerDefault)))
 }
 
-/// The number that a controller aims at, if its own setting is `own` and `present` members vote.
-pub(crate) fn target(state: &State, own: usize, present: usize) -> usize {
-    let least = if Mutant::OwnSettingShrinksQuorum.is_active() { own } else { own.max(present) };
-    stored(state).filter(|_| !Mutant::StoredVotersIgnored.is_active()).unwrap_or(least)
+/// The number that a controller aims at, if its own setting is `local_setting` and `voter_count`
+/// members vote.
+pub(crate) fn target(state: &State, local_setting: usize, voter_count: usize) -> usize {
+    let fallback = if Mutant::OwnSettingShrinksQuorum.is_active() { local_setting } else { local_setting.max(voter_count) };
+    stored(state).filter(|_| !Mutant::StoredVotersIgnored.is_active()).unwrap_or(fallback)
 }
 
 /// Whether the cluster can store a number, and has none.
