@@ -1,4 +1,7 @@
 //! The nodes' disks: what they report, their shares of the replicas, and their usage after moves.
+//!
+//! A disk is *crowded* once its usage has passed its threshold. To *shed* is to move replicas off
+//! it.
 
 use super::super::State;
 use super::sizes::Sizes;
@@ -42,7 +45,7 @@ impl Disk {
             crowded: false,
         };
         disk.crowded = used_bytes > disk.percent_bytes(disk.threshold_percent)
-            || (state.healing.is_crowded(id) && used_bytes > disk.low_bytes());
+            || (state.healing.is_crowded(id) && used_bytes > disk.low_watermark_bytes());
         disk
     }
 
@@ -65,7 +68,7 @@ impl Disk {
     }
 
     /// The usage down to which it sheds, and up to which optional moves fill it.
-    pub(super) fn low_bytes(&self) -> u64 {
+    pub(super) fn low_watermark_bytes(&self) -> u64 {
         self.percent_bytes(self.threshold_percent.saturating_sub(DISK_MARGIN_PERCENT))
     }
 
@@ -114,8 +117,8 @@ pub(in crate::state) fn shares(
 
 /// The usage of each disk once the copies in flight are complete.
 ///
-/// It is the other files at the time of the report, plus the replicas' current sizes. So it holds
-/// however far the copies have got, and however old the report is.
+/// It is the size of the other files at the time of the report, plus the replicas' current sizes.
+/// So it holds however far the copies have got, and however old the report is.
 #[derive(Debug)]
 pub(super) struct Usage<'a> {
     state: &'a State,
@@ -155,18 +158,18 @@ impl<'a> Usage<'a> {
     /// The bytes that optional moves may add. `None` if the node should get nothing at all.
     pub(super) fn spare_bytes(&self, id: NodeId) -> Option<u64> {
         let Some(disk) = self.state.healing.disk(id) else { return Some(u64::MAX) };
-        disk.low_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)
+        disk.low_watermark_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)
     }
 
     /// Whether none of the nodes has space for optional moves, as when they share one well-filled
     /// disk.
-    pub(super) fn is_all_tight(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(super) fn are_all_nearly_full(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let mut disks = nodes.iter().filter_map(|id| Some((*id, self.state.healing.disk(*id)?)));
         disks.all(|(id, disk)| self.spare_bytes(id) < Some(disk.percent_bytes(1)))
     }
 
-    /// Whether the node's replicas, with `bytes` more, are small beside its free space.
-    pub(super) fn stays_small(&self, id: NodeId, bytes: u64) -> bool {
+    /// Whether the node's replicas, with `bytes` more, take at most a quarter of its free space.
+    pub(super) fn fits_quarter_of_free(&self, id: NodeId, bytes: u64) -> bool {
         let held = self.replica_bytes.get(&id).copied().unwrap_or(0).saturating_add(bytes);
         self.state.healing.disk(id).is_none_or(|disk| held <= disk.available_bytes / 4)
     }

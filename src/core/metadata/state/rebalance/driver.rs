@@ -35,7 +35,7 @@ pub(crate) struct Driver {
     passes: u32,
     /// The latest plan found nothing to do.
     balanced: bool,
-    unsettled: Option<Unsettled>,
+    membership_change: Option<MembershipChange>,
 }
 
 /// Pauses an automatic rebalance while a broken link is new, since that moves leaders too.
@@ -48,6 +48,7 @@ impl LinkPause {
     /// The longest pause, because a link that stays broken must not prevent rebalances.
     const MS_MAX: u64 = 60_000;
 
+    /// Whether the rebalance has to pause now.
     pub(crate) fn holds(&mut self, now_ms: u64, state: &State, links: &Links) -> bool {
         self.broken_since_ms = links.has_relays().then(|| self.broken_since_ms.unwrap_or(now_ms));
         let run = &state.rebalancing.run;
@@ -58,7 +59,7 @@ impl LinkPause {
 
 /// A period in which the usable nodes differ from those that were planned for.
 #[derive(Debug)]
-struct Unsettled {
+struct MembershipChange {
     nodes: BTreeSet<NodeId>,
     first_change_ms: u64,
     last_change_ms: u64,
@@ -73,7 +74,7 @@ impl Driver {
         if run.phase != Phase::Running {
             self.queue = Vec::new();
             if !(automatic && state.has_new_nodes()) {
-                self.unsettled = None;
+                self.membership_change = None;
             } else if self.has_settled(now_ms, state.usable_nodes(), SETTLE_MS) {
                 return Action::Propose(Change::Start { automatic: true, throttle: None });
             }
@@ -81,7 +82,7 @@ impl Driver {
         }
         let usable = state.usable_nodes();
         if usable == *nodes {
-            self.unsettled = None;
+            self.membership_change = None;
             return self.advance(state);
         }
         // A node that is restarting stays in the plan for longer.
@@ -91,23 +92,26 @@ impl Driver {
             return Action::Wait;
         }
         *self = Self { run: run.number, ..Self::default() };
-        let is_stuck = |one: &&Move| {
-            one.added().any(|id| !usable.contains(&id))
-                || one.find(state).is_some_and(|(_, partition)| partition.leader.is_none())
+        let is_stuck = |planned_move: &&Move| {
+            planned_move.added().any(|id| !usable.contains(&id))
+                || planned_move.find(state).is_some_and(|(_, partition)| partition.leader.is_none())
         };
         let revert = run.moving.iter().filter(is_stuck).cloned().collect();
         let step = Step { run: run.number, nodes: usable, revert, ..Step::default() };
         Action::Propose(Change::Step(step))
     }
 
+    /// Takes a new plan as the queue of moves.
     pub(crate) fn planned(&mut self, plan: Plan) {
         self.passes += 1;
         self.balanced = plan.moves.is_empty() && !plan.provisional;
         self.queue = plan.moves;
     }
 
+    /// Whether the usable nodes have been unchanged for `settle_ms`, or have kept changing for
+    /// `SETTLE_MS_MAX`.
     fn has_settled(&mut self, now_ms: u64, nodes: BTreeSet<NodeId>, settle_ms: u64) -> bool {
-        let change = self.unsettled.get_or_insert_with(|| Unsettled {
+        let change = self.membership_change.get_or_insert_with(|| MembershipChange {
             nodes: nodes.clone(),
             first_change_ms: now_ms,
             last_change_ms: now_ms,
@@ -124,12 +128,12 @@ impl Driver {
         if self.passes == 0 {
             return Action::Plan;
         }
-        let in_flight: Vec<&Move> = run.moving.iter().filter(|m| m.is_in_flight(state)).collect();
-        let has_failed = |one: &Move| {
-            let partition = one.find(state).map(|(_, partition)| partition);
-            partition.is_some_and(|p| one.added().any(|id| p.offline.contains(&id)))
+        let in_flight: Vec<&Move> = run.moving.iter().filter(|planned_move| planned_move.is_in_flight(state)).collect();
+        let has_failed = |planned_move: &Move| {
+            let partition = planned_move.find(state).map(|(_, partition)| partition);
+            partition.is_some_and(|partition| planned_move.added().any(|id| partition.offline.contains(&id)))
         };
-        let revert = in_flight.iter().copied().filter(|one| has_failed(one)).cloned().collect();
+        let revert = in_flight.iter().copied().filter(|planned_move| has_failed(planned_move)).cloned().collect();
         let start = self.take_next(&in_flight);
         let queued = self.queue.iter().map(Move::work).sum();
         let step =
@@ -151,12 +155,12 @@ impl Driver {
     /// Takes the queued moves that fit beside those in flight.
     fn take_next(&mut self, in_flight: &[&Move]) -> Vec<Move> {
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for id in in_flight.iter().flat_map(|one| one.added()) {
+        for id in in_flight.iter().flat_map(|planned_move| planned_move.added()) {
             *copies.entry(id).or_default() += 1;
         }
-        let fits = |one: &mut Move| {
-            let fits = one.added().all(|id| copies.get(&id) < Some(&COPIES_PER_NODE_MAX));
-            one.added().filter(|_| fits).for_each(|id| *copies.entry(id).or_default() += 1);
+        let fits = |planned_move: &mut Move| {
+            let fits = planned_move.added().all(|id| copies.get(&id) < Some(&COPIES_PER_NODE_MAX));
+            planned_move.added().filter(|_| fits).for_each(|id| *copies.entry(id).or_default() += 1);
             fits
         };
         self.queue.extract_if(.., fits).take(MOVES_MAX.saturating_sub(in_flight.len())).collect()

@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Strength {
+enum PinStrength {
     Soft,
     Hard,
 }
 
-impl Strength {
+impl PinStrength {
     /// The pin that a manual assignment gets. It follows from replicated state alone, so that
     /// every node applies a command alike.
     fn of_assignments(state: &State) -> Self {
@@ -50,23 +50,23 @@ impl Topic {
     }
 }
 
-fn pins_mut(state: &mut State, id: TopicId, strength: Strength) -> Option<&mut PinMap> {
+fn pins_mut(state: &mut State, id: TopicId, strength: PinStrength) -> Option<&mut PinMap> {
     let name = state.topic_names.get(&id)?;
     let pins = Arc::make_mut(&mut state.topics.get_mut(name)?.pins);
     Some(match strength {
-        Strength::Soft => &mut pins.soft,
-        Strength::Hard => &mut pins.hard,
+        PinStrength::Soft => &mut pins.soft,
+        PinStrength::Hard => &mut pins.hard,
     })
 }
 
 /// Pins a topic's manually assigned partitions from `first` on. The caller's delta names the topic.
 pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
-        pin_from(state, id, first, Strength::of_assignments(state));
+        pin_from(state, id, first, PinStrength::of_assignments(state));
     }
 }
 
-fn pin_from(state: &mut State, id: TopicId, first: usize, strength: Strength) {
+fn pin_from(state: &mut State, id: TopicId, first: usize, strength: PinStrength) {
     let count = state.topic_by_id(id).map_or(0, Topic::partition_count);
     if let Some(pins) = pins_mut(state, id, strength) {
         pins.extend((0..).take(count).skip(first).map(|i| (PartitionIndex(i), Pin::default())));
@@ -83,13 +83,13 @@ pub(super) fn set(
     let unknown =
         || Refusal::new(RefusalKind::UnknownTopic, format!("there is no topic '{topic}'"));
     let id = state.topic_by_name(topic).ok_or_else(unknown)?.id;
-    for strength in [Strength::Soft, Strength::Hard] {
+    for strength in [PinStrength::Soft, PinStrength::Hard] {
         if let Some(pins) = pins_mut(state, id, strength) {
             pins.clear();
         }
     }
     if pinned {
-        pin_from(state, id, 0, Strength::Hard);
+        pin_from(state, id, 0, PinStrength::Hard);
     }
     delta.change_partitions(id, []);
     Ok(())
@@ -102,22 +102,22 @@ pub(super) fn assign(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let previous = state.clone();
-    let chosen = Strength::of_assignments(state);
+    let chosen = PinStrength::of_assignments(state);
     let results = reassignments::alter(state, command.clone(), delta);
-    for (wanted, _) in command.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok())
+    for (request, _) in command.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok())
     {
-        replenish::note_assigned(state, &previous, wanted, delta);
-        let index = wanted.partition;
-        let Ok((topic, before)) = sweep::by_name(&previous, &wanted.topic, index) else { continue };
-        for strength in [Strength::Soft, Strength::Hard] {
+        replenish::note_assigned(state, &previous, request, delta);
+        let index = request.partition;
+        let Ok((topic, before)) = sweep::by_name(&previous, &request.topic, index) else { continue };
+        for strength in [PinStrength::Soft, PinStrength::Hard] {
             let Some(pins) = pins_mut(state, topic.id, strength) else { continue };
             let stays = pins.get(&index).is_some_and(|pin| {
                 !before.is_reassigning() || pin.set_by.as_ref() != Some(&before.target())
             });
             if stays {
                 pins.insert(index, Pin::default());
-            } else if wanted.replicas.is_some() && strength == chosen {
-                pins.insert(index, Pin { set_by: wanted.replicas.clone() });
+            } else if request.replicas.is_some() && strength == chosen {
+                pins.insert(index, Pin { set_by: request.replicas.clone() });
             } else {
                 pins.remove(&index);
             }

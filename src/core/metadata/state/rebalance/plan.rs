@@ -12,7 +12,7 @@ use super::stored::Move;
 use crate::state::links::Links;
 use purlin_admin_api::rebalance::{NodeLoad, NodeRow, Preview};
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex};
 use std::collections::BTreeMap;
 
 /// A balanced layout, as the moves that lead to it.
@@ -46,9 +46,9 @@ fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let known = nodes.iter().filter_map(|id| Some((*id, state.healing.disk(*id)?)));
     let spare = |id: NodeId| usage.spare_bytes(id);
     // Nodes that share one well-filled file system must still be able to even out.
-    let all_tight = usage.is_all_tight(&nodes);
+    let all_nearly_full = usage.are_all_nearly_full(&nodes);
     let free = known
-        .map(|(id, disk)| (id, if all_tight { Some(disk.available_bytes / 4) } else { spare(id) }));
+        .map(|(id, disk)| (id, if all_nearly_full { Some(disk.available_bytes / 4) } else { spare(id) }));
     let shares = disks::shares(nodes.iter().map(|id| (*id, state.healing.disk_size(*id))));
     Capacity { shares, free: free.collect_tree() }
 }
@@ -66,12 +66,12 @@ impl Plan {
         let capacity = capacity(state, sizes);
         let layout =
             planner::balance(&LayoutBroker::all(state), &items, &capacity, !sizes.incomplete);
-        let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, now), to)| {
-            let elects = preferred_leader(state, now, &to).is_some_and(|id| now.leader != Some(id));
-            (is_available(now) && (elects || to != now.replicas)).then(|| Move {
+        let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, current), to)| {
+            let elects = preferred_leader(state, current, &to).is_some_and(|id| current.leader != Some(id));
+            (is_available(current) && (elects || to != current.replicas)).then(|| Move {
                 topic: topic.id,
                 partition: index,
-                from: now.replicas.clone(),
+                from: current.replicas.clone(),
                 to,
                 bytes: sizes.of(topic.id, index),
             })
@@ -82,13 +82,13 @@ impl Plan {
 
     /// Drops the plan's elections if the controller would undo one of them because of broken links.
     pub(crate) fn around(mut self, links: &Links, state: &State) -> Self {
-        let is_undone = |one: &Move| {
-            let (topic, partition) = one.find(state).filter(|_| one.added().next().is_none())?;
-            links.better_leader(state, topic, partition, *one.to.first()?)
+        let is_undone = |planned_move: &Move| {
+            let (topic, partition) = planned_move.find(state).filter(|_| planned_move.added().next().is_none())?;
+            links.better_leader(state, topic, partition, *planned_move.to.first()?)
         };
-        if self.moves.iter().any(|one| is_undone(one).is_some()) {
+        if self.moves.iter().any(|planned_move| is_undone(planned_move).is_some()) {
             // Elections balance only together. The next pass would reverse a part of them.
-            self.moves.retain(|one| one.added().next().is_some());
+            self.moves.retain(|planned_move| planned_move.added().next().is_some());
         }
         self
     }
@@ -96,7 +96,7 @@ impl Plan {
     /// The plan as an operator sees it. Partitions that are moving count where they will be.
     pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
         let targets: BTreeMap<_, _> =
-            self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect_tree();
+            self.moves.iter().map(|planned_move| (PartitionId::new(planned_move.topic, planned_move.partition), &planned_move.to)).collect_tree();
         let mut before = BTreeMap::new();
         let mut after = BTreeMap::new();
         let mut pinned = 0;
@@ -105,7 +105,7 @@ impl Plan {
             let bytes = sizes.of(topic.id, index);
             let replicas = partition.target();
             count(&mut before, &replicas, partition.leader, bytes);
-            let to = targets.get(&(topic.id, index)).copied().unwrap_or(&replicas);
+            let to = targets.get(&PartitionId::new(topic.id, index)).copied().unwrap_or(&replicas);
             let leader = preferred_leader(state, partition, to)
                 .or(partition.leader.filter(|id| to.contains(id)))
                 .or(partition.leader.and(to.iter().copied().find(|id| state.takes_replicas(*id))));
@@ -125,7 +125,7 @@ impl Plan {
             after: after.remove(&broker.id).unwrap_or_default(),
         });
         Preview {
-            moves: self.moves.iter().filter_map(|one| one.row(state)).collect(),
+            moves: self.moves.iter().filter_map(|planned_move| planned_move.row(state)).collect(),
             total: self.moves.iter().map(Move::work).sum(),
             nodes: nodes.collect(),
             pinned,

@@ -49,21 +49,21 @@ impl<'a> Racks<'a> {
         &self,
         replicas: &[NodeId],
     ) -> impl Iterator<Item = (NodeId, NodeId)> {
-        let held = replicas.iter().map(move |id| (*id, self.held_beside(replicas, *id)));
-        held.filter(|(_, held)| *held > 1).flat_map(move |(from, held)| {
+        let count_in_rack = replicas.iter().map(move |id| (*id, self.count_in_rack_of(replicas, *id)));
+        count_in_rack.filter(|(_, count_in_rack)| *count_in_rack > 1).flat_map(move |(from, count_in_rack)| {
             let emptier =
-                self.members.iter().filter(move |(rack, _)| self.held(replicas, rack) + 1 < held);
+                self.members.iter().filter(move |(rack, _)| self.count_in_rack(replicas, rack) + 1 < count_in_rack);
             let nodes = emptier.flat_map(|(_, nodes)| nodes.iter().copied());
             nodes.filter(move |to| !replicas.contains(to)).map(move |to| (from, to))
         })
     }
 
     /// How many of the replicas are in the rack of `node`. Zero if it has none.
-    fn held_beside(&self, replicas: &[NodeId], node: NodeId) -> usize {
-        self.rack_of.get(&node).map_or(0, |rack| self.held(replicas, rack))
+    fn count_in_rack_of(&self, replicas: &[NodeId], node: NodeId) -> usize {
+        self.rack_of.get(&node).map_or(0, |rack| self.count_in_rack(replicas, rack))
     }
 
-    fn held(&self, replicas: &[NodeId], rack: &str) -> usize {
+    fn count_in_rack(&self, replicas: &[NodeId], rack: &str) -> usize {
         replicas.iter().filter(|id| self.rack_of.get(*id).copied() == Some(rack)).count()
     }
 }

@@ -38,7 +38,8 @@ pub(crate) enum Change {
     /// Reassignments whose replicas an operator chose.
     Assign(AlterReassignments),
     Heal(Heal),
-    /// The named topic, or every one, stops growing. Needs `Feature::GrowingReplication`.
+    /// The replication factor of the named topic, or of every topic, stops growing. Needs
+    /// `Feature::GrowingReplication`.
     KeepFactor {
         topic: Option<String>,
     },
@@ -74,13 +75,13 @@ impl Move {
     }
 
     /// The partition, if it is on its way to `to` or there, and nobody has taken the move over.
-    fn owned<'a>(&self, state: &'a State) -> Option<&'a Partition> {
+    fn partition_if_current<'a>(&self, state: &'a State) -> Option<&'a Partition> {
         let (topic, partition) = self.find(state)?;
         (!topic.is_pinned(self.partition) && partition.target() == self.to).then_some(partition)
     }
 
     pub(super) fn is_in_flight(&self, state: &State) -> bool {
-        self.owned(state).is_some_and(Partition::is_reassigning)
+        self.partition_if_current(state).is_some_and(Partition::is_reassigning)
     }
 
     pub(super) fn can_start(&self, state: &State) -> bool {
@@ -127,7 +128,7 @@ impl State {
         self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect_tree()
     }
 
-    /// Whether there is a usable node that the partitions were not laid out for.
+    /// Whether there is a usable node that the current layout does not include.
     pub(super) fn has_new_nodes(&self) -> bool {
         self.partition_count() > 0 && !self.usable_nodes().is_subset(&self.rebalancing.nodes)
     }
@@ -157,7 +158,7 @@ impl State {
             throttle: run.throttle,
             done: run.done,
             remaining: run.queued + run.moving.iter().map(Move::work).sum(),
-            moving: run.moving.iter().filter_map(|one| one.row(self)).collect(),
+            moving: run.moving.iter().filter_map(|planned_move| planned_move.row(self)).collect(),
             waiting_for: (run.phase == Phase::Running).then(waiting_for).flatten(),
             healing: HealingStatus::default(),
         }
@@ -203,14 +204,14 @@ pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Del
         Change::Step(step) if running && step.run == next.run.number => {
             revert(state, &step.revert, delta);
             start(state, &mut next.run, step.start, delta);
-            retire(state, &mut next.run, delta);
+            finish_ended_moves(state, &mut next.run, delta);
             (next.nodes, next.run.queued) = (step.nodes, step.queued);
             if step.finish && next.run.moving.is_empty() {
                 next.run.phase = Phase::Completed;
             }
         }
         Change::Cancel if running => {
-            retire(state, &mut next.run, delta);
+            finish_ended_moves(state, &mut next.run, delta);
             let moving = std::mem::take(&mut next.run.moving);
             revert(state, &moving, delta);
             next.run.queued = next.run.queued + moving.iter().map(Move::work).sum();
@@ -240,37 +241,37 @@ fn reassign(
 /// Cancels the moves that are in flight. One whose new replicas the committed records depend on
 /// runs to its end instead.
 fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
-    let in_flight = moves.iter().filter(|one| one.is_in_flight(state));
-    let partitions = in_flight.filter_map(|one| one.reassignment(state, None)).collect();
+    let in_flight = moves.iter().filter(|planned_move| planned_move.is_in_flight(state));
+    let partitions = in_flight.filter_map(|planned_move| planned_move.reassignment(state, None)).collect();
     reassign(state, partitions, delta);
 }
 
 fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Delta) {
-    moves.retain(|one| one.can_start(state));
+    moves.retain(|planned_move| planned_move.can_start(state));
     let partitions =
-        moves.iter().filter_map(|one| one.reassignment(state, Some(&one.to))).collect();
+        moves.iter().filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to))).collect();
     let results = reassign(state, partitions, delta);
-    run.moving.extend(moves.into_iter().zip(results).filter_map(|(one, r)| r.ok().map(|()| one)));
+    run.moving.extend(moves.into_iter().zip(results).filter_map(|(planned_move, result)| result.ok().map(|()| planned_move)));
 }
 
 /// Drops the moves that have ended, and elects the preferred leaders of those that arrived. A move
 /// whose leader could not hand over stays, so that the next step tries again.
-fn retire(state: &mut State, run: &mut Run, delta: &mut Delta) {
-    let arrival = |state: &State, one: &Move| {
-        let (topic, partition) = one.find(state)?;
-        (partition.replicas == one.to && !partition.is_reassigning())
-            .then(|| (topic.name.to_string(), one.partition))
+fn finish_ended_moves(state: &mut State, run: &mut Run, delta: &mut Delta) {
+    let arrival = |state: &State, planned_move: &Move| {
+        let (topic, partition) = planned_move.find(state)?;
+        (partition.replicas == planned_move.to && !partition.is_reassigning())
+            .then(|| (topic.name.to_string(), planned_move.partition))
     };
-    let mut arrived: Vec<_> = run.moving.iter().filter_map(|one| arrival(state, one)).collect();
+    let mut arrived: Vec<_> = run.moving.iter().filter_map(|planned_move| arrival(state, planned_move)).collect();
     let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived.clone()) };
     elections::elect(state, &elect, delta);
     state.retain_electable(&mut arrived);
-    run.moving.retain(|one| match arrival(state, one) {
+    run.moving.retain(|planned_move| match arrival(state, planned_move) {
         Some(name) if state.approved_transfers.is_some() && arrived.contains(&name) => true,
         Some(_) => {
-            run.done = run.done + one.work();
+            run.done = run.done + planned_move.work();
             false
         }
-        None => one.is_in_flight(state),
+        None => planned_move.is_in_flight(state),
     });
 }

@@ -1,12 +1,12 @@
 //! The partitions' sizes, as the controller collects them from the nodes.
 
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// The size of each partition's largest replica.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
-    bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
+    bytes: BTreeMap<PartitionId, u64>,
     pub(super) incomplete: bool,
 }
 
@@ -15,14 +15,14 @@ impl Sizes {
     pub(crate) fn add(&mut self, report: Option<Vec<(TopicId, PartitionIndex, u64)>>) {
         self.incomplete |= report.is_none();
         for (topic, index, bytes) in report.into_iter().flatten() {
-            let known = self.bytes.entry((topic, index)).or_default();
-            *known = bytes.max(*known);
+            let largest = self.bytes.entry(PartitionId::new(topic, index)).or_default();
+            *largest = bytes.max(*largest);
         }
     }
 
     /// The partition's size, or `None` if no node has reported it.
     pub(super) fn get(&self, topic: TopicId, index: PartitionIndex) -> Option<u64> {
-        self.bytes.get(&(topic, index)).copied()
+        self.bytes.get(&PartitionId::new(topic, index)).copied()
     }
 
     pub(super) fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The latest rebalance, and what starts the next one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rebalancing {
-    /// See [`super::super::migration`].
+    /// Whether a join starts a rebalance by default. See [`super::super::migration`].
     pub(in crate::state) auto_by_default: bool,
     /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
     pub(super) nodes: BTreeSet<NodeId>,
@@ -43,7 +43,7 @@ pub(crate) struct Move {
 /// What self-healing knows of the nodes' downtimes and disks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Healing {
-    /// See [`super::super::migration`].
+    /// Whether self-healing is on by default. See [`super::super::migration`].
     pub(in crate::state) on_by_default: bool,
     pub(super) absences: BTreeMap<NodeId, Downtime>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
@@ -69,9 +69,10 @@ pub struct Disk {
     /// The part of the used bytes that is replicas.
     pub log_bytes: u64,
     pub(super) threshold_percent: u64,
-    /// Whether replicas are moved away while it is crowded.
+    /// Whether replicas are moved away while `crowded` is set.
     pub(super) sheds: bool,
-    /// Whether the usage has passed the threshold, and has not fallen to [`Self::low_bytes`] since.
+    /// Whether the usage has passed the threshold, and has not fallen to
+    /// [`Self::low_watermark_bytes`] since.
     pub(super) crowded: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Decides which offline replicas of running nodes are replaced. A new controller counts afresh.
+//! Decides which offline replicas of running nodes are replaced. A new controller restarts the
+//! timers.
 
 use super::timers::timeout_ms;
 use crate::state::State;
@@ -19,10 +20,10 @@ impl FailedReplicas {
         let before = std::mem::take(self).since_ms;
         for topic in state.topics() {
             for (index, partition) in topic.partitions() {
-                let runs = |id: &&NodeId| {
+                let is_running = |id: &&NodeId| {
                     state.is_active(**id) && !state.broker_flags(**id).is_in_maintenance()
                 };
-                for id in partition.offline.iter().filter(runs) {
+                for id in partition.offline.iter().filter(is_running) {
                     let replica = (topic.id, index, *id);
                     let since_ms = before.get(&replica).copied().unwrap_or(now_ms);
                     self.since_ms.insert(replica, since_ms);

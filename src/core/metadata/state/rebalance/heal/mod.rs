@@ -24,7 +24,7 @@ use moves::Planner;
 use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
-use spread::Spreader;
+use spread::RackRepair;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use timers::Timers;
@@ -37,7 +37,7 @@ pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
 pub(crate) enum Heal {
     /// A node reports its disk.
     Disk(NodeId, Disk),
-    /// Replaces all absences.
+    /// Replaces the recorded downtimes of all nodes.
     Absences(BTreeMap<NodeId, Downtime>),
     /// Moves that replace or shed replicas. Each `from` is the partition's target so far.
     Moves(Vec<Move>),
@@ -64,6 +64,7 @@ impl State {
             && !self.broker_flags(id).is_in_maintenance()
     }
 
+    /// Whether replicas are being moved off the node, because its disk has passed its threshold.
     fn sheds(&self, id: NodeId) -> bool {
         self.healing.disk(id).is_some_and(|disk| disk.crowded && disk.sheds)
             && self.broker(id).is_some_and(|broker| !broker.fenced)
@@ -127,17 +128,17 @@ fn replacement_of(state: &State, id: NodeId) -> Option<NodeId> {
 }
 
 /// Whether the partition and the nodes of a rebuild or a shed are still as they were planned.
-fn is_current(one: &Move, state: &State) -> bool {
-    let Some((topic, partition)) = one.find(state) else { return false };
+fn is_current(planned_move: &Move, state: &State) -> bool {
+    let Some((topic, partition)) = planned_move.find(state) else { return false };
     let must_go =
         |id: &NodeId| state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id);
     let keeps_position =
         |(old, new): (&NodeId, &NodeId)| old == new || replacement_of(state, *old) == Some(*new);
-    (!topic.is_hard_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_position))
+    (!topic.is_hard_pinned(planned_move.partition) || planned_move.from.iter().zip(&planned_move.to).all(keeps_position))
         && partition.leader.is_some()
-        && partition.target() == one.from
-        && one.added().all(|id| state.takes_replicas(id))
-        && one.from.iter().all(|id| one.to.contains(id) || must_go(id))
+        && partition.target() == planned_move.from
+        && planned_move.added().all(|id| state.takes_replicas(id))
+        && planned_move.from.iter().all(|id| planned_move.to.contains(id) || must_go(id))
 }
 
 /// Starts the moves that are not outdated.
@@ -147,9 +148,9 @@ fn start(
     can_start: fn(&Move, &State) -> bool,
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let current = moves.iter().filter(|one| can_start(one, state));
+    let current = moves.iter().filter(|planned_move| can_start(planned_move, state));
     let partitions: Vec<_> =
-        current.filter_map(|one| one.reassignment(state, Some(&one.to))).collect();
+        current.filter_map(|planned_move| planned_move.reassignment(state, Some(&planned_move.to))).collect();
     let outdated = (partitions.len() < moves.len()).then(|| Err(conflict("a partition")));
     // A move keeps the number of target replicas, but the target may be one of a larger factor.
     let command = AlterReassignments { partitions, allow_replication_factor_change: true };
@@ -170,7 +171,7 @@ pub(crate) fn is_rebuilding(down: &[DownNode]) -> bool {
 pub(crate) struct Healer {
     timers: Timers,
     failed: failed::FailedReplicas,
-    spreader: Spreader,
+    rack_repair: RackRepair,
     /// When each crowded node was last seen with a move in flight.
     shed_at_ms: BTreeMap<NodeId, u64>,
     /// Each dead or shedding node's progress, as of the latest plan.
@@ -187,7 +188,7 @@ impl Healer {
     ) -> Option<Heal> {
         self.progress.retain(|id, _| state.is_dead(*id) || state.sheds(*id));
         self.shed_at_ms.retain(|id, _| state.broker(*id).is_some());
-        self.spreader.tick(now_ms, state);
+        self.rack_repair.tick(now_ms, state);
         self.timers.tick(now_ms, state, setting).map(Heal::Absences)
     }
 
@@ -198,12 +199,12 @@ impl Healer {
 
     /// Finds the partitions that should use more racks. Visits every partition.
     pub(crate) fn note_racks(&mut self, state: &State, rebalances_on_join: bool) {
-        self.spreader.scan_racks(state, rebalances_on_join);
+        self.rack_repair.scan_racks(state, rebalances_on_join);
     }
 
     /// The partitions that should use more racks, as of the latest scan or plan.
     pub(crate) fn shared_racks(&self) -> Progress {
-        self.spreader.progress().clone()
+        self.rack_repair.progress().clone()
     }
 
     /// Whether [`Self::plan`] may find something to do.
@@ -215,7 +216,7 @@ impl Healer {
         };
         let mut ids = state.brokers().map(|broker| broker.id);
         !self.failed.overdue().is_empty()
-            || self.spreader.is_due()
+            || self.rack_repair.is_due()
             || ids.any(|id| state.sheds(id) || (state.is_dead(id) && !is_emptied(id)))
     }
 
@@ -230,9 +231,9 @@ impl Healer {
                 self.shed_at_ms.insert(id, now_ms);
             }
         }
-        let is_spreading = self.spreader.is_due() && !planner.has_moves();
+        let is_spreading = self.rack_repair.is_due() && !planner.has_moves();
         if is_spreading {
-            self.spreader.plan(state, &mut planner);
+            self.rack_repair.plan(state, &mut planner);
         }
         let moves;
         (moves, self.progress) = planner.finish();

@@ -11,7 +11,7 @@ use crate::state::rebalance::sizes::Sizes;
 use crate::state::rebalance::stored::Move;
 use purlin_admin_api::rebalance::{Blocked, Obstacle, Progress};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub(super) struct PartitionView<'a> {
 }
 
 impl PartitionView<'_> {
-    fn obstacle(&self) -> Option<Obstacle> {
+    fn blocker(&self) -> Option<Obstacle> {
         let pinned = self.topic.is_hard_pinned(self.index).then_some(Obstacle::Pinned);
         self.partition.leader.map_or(Some(Obstacle::NoLeader), |_| pinned)
     }
@@ -50,7 +50,7 @@ pub(super) struct Planner<'a> {
     sizes: &'a Sizes,
     usage: Usage<'a>,
     dead: BTreeSet<NodeId>,
-    /// The nodes that are dead or shed.
+    /// The nodes that lose replicas, because they are dead or their disks are too full.
     sources: BTreeSet<NodeId>,
     usable: BTreeSet<NodeId>,
     shares: BTreeMap<NodeId, u64>,
@@ -60,9 +60,9 @@ pub(super) struct Planner<'a> {
     counts: BTreeMap<(Option<TopicId>, NodeId), u64>,
     /// Preferred leaders by topic, once [`Self::prepare_to_spread`] has counted them.
     leaders: BTreeMap<(TopicId, NodeId), u64>,
-    is_all_tight: bool,
+    are_all_nearly_full: bool,
     moves: Vec<Move>,
-    moved: BTreeSet<(TopicId, PartitionIndex)>,
+    moved: BTreeSet<PartitionId>,
     progress: BTreeMap<NodeId, Progress>,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Planner<'a> {
         let mut this = Self {
             state,
             sizes,
-            is_all_tight: usage.is_all_tight(&usable),
+            are_all_nearly_full: usage.are_all_nearly_full(&usable),
             usage,
             progress: sources.iter().map(|id| (*id, Progress::default())).collect_tree(),
             shares: disks::shares(usable.iter().map(|id| (*id, state.healing.disk_size(*id)))),
@@ -135,12 +135,12 @@ impl<'a> Planner<'a> {
         for (view, lost) in due {
             let mut to = view.partition.target();
             for id in lost {
-                let outcome = self.substitute(view, &to, id);
+                let outcome = self.choose_replacement(view, &to, id);
                 if let Ok(new) = outcome {
                     self.replace(view, &mut to, id, new);
                 }
                 if self.dead.contains(&id) {
-                    self.note(id, view, outcome.err());
+                    self.record_progress(id, view, outcome.err());
                 }
             }
             self.push(view, to);
@@ -149,19 +149,19 @@ impl<'a> Planner<'a> {
 
     /// The best node for a replica that is lost. A shared rack or a disk above its threshold is
     /// better than a missing replica.
-    fn substitute(
+    fn choose_replacement(
         &self,
         view: PartitionView<'_>,
         to: &[NodeId],
         lost: NodeId,
     ) -> Result<NodeId, Delay> {
         let PartitionView { topic, index, partition } = view;
-        let replacement_of = match view.obstacle() {
+        let replacement_of = match view.blocker() {
             None => None,
             Some(Obstacle::Pinned) => Some(
                 super::replacement_of(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?,
             ),
-            Some(obstacle) => return Err(Delay::Blocked(obstacle)),
+            Some(blocker) => return Err(Delay::Blocked(blocker)),
         };
         let successor = succession::successor(self.state, lost);
         let spare = self
@@ -182,9 +182,9 @@ impl<'a> Planner<'a> {
         let fitting =
             spare.into_iter().filter(|id| holds(*id) || self.usage.can_rebuild(*id, bytes));
         let best = fitting.min_by_key(|id| {
-            let is_tight = self.usage.spare_bytes(*id) < Some(bytes);
+            let is_nearly_full = self.usage.spare_bytes(*id) < Some(bytes);
             let loads = [Some(topic.id), None].map(|scope| self.load(scope, *id));
-            (self.rack_mates(to, *id, lost), is_tight, !holds(*id), successor != Some(*id), loads)
+            (self.replicas_in_rack(to, *id, lost), is_nearly_full, !holds(*id), successor != Some(*id), loads)
         });
         let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
@@ -195,27 +195,27 @@ impl<'a> Planner<'a> {
     fn can_drop(&self, view: PartitionView<'_>, to: &[NodeId], lost: NodeId) -> bool {
         let partition = view.partition;
         let holders = || partition.isr.iter().chain(&partition.elr);
-        let goes = |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
+        let is_dropped = |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
         let needed = self.state.insync_replicas_min(&view.topic.name, partition);
-        holders().filter(|id| !goes(id)).count() >= needed.min(holders().count())
-            && partition.isr.iter().any(|id| !goes(id))
+        holders().filter(|id| !is_dropped(id)).count() >= needed.min(holders().count())
+            && partition.isr.iter().any(|id| !is_dropped(id))
     }
 
     /// Plans a round of moves off a crowded disk, if one `is_due` and the last has ended. Returns
     /// whether a move is in flight.
     pub(super) fn shed(&mut self, node: NodeId, is_due: bool) -> bool {
-        let is_moving = |this: &Self| this.progress.get(&node).is_some_and(|one| one.moving > 0);
+        let is_moving = |this: &Self| this.progress.get(&node).is_some_and(|progress| progress.moving > 0);
         let Some(disk) = self.state.healing.disk(node).filter(|_| is_due && !is_moving(self))
         else {
             return is_moving(self);
         };
         // The goal is a little lower, because the report of the other files may be out of date.
-        let goal = disk.low_bytes().saturating_sub(disk.percent_bytes(1));
+        let goal = disk.low_watermark_bytes().saturating_sub(disk.percent_bytes(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
         let held = partition_views(self.state).filter(|view| {
             view.partition.replicas.contains(&node)
                 && !view.partition.is_reassigning()
-                && !self.moved.contains(&(view.topic.id, view.index))
+                && !self.moved.contains(&PartitionId::new(view.topic.id, view.index))
         });
         let sized =
             held.filter_map(|view| Some((self.sizes.get(view.topic.id, view.index)?, view)));
@@ -226,14 +226,14 @@ impl<'a> Planner<'a> {
             // This takes the smallest replica that is enough, or else the largest.
             let enough = candidates.partition_point(|(bytes, _)| *bytes < excess);
             let (bytes, view) = candidates.remove(enough.min(candidates.len() - 1));
-            match self.receiver(view, node, bytes) {
+            match self.choose_shed_target(view, node, bytes) {
                 Ok(new) => {
                     let mut to = view.partition.target();
                     self.replace(view, &mut to, node, new);
                     self.push(view, to);
-                    self.note(node, view, None);
+                    self.record_progress(node, view, None);
                 }
-                Err(Delay::Queued) => self.note(node, view, Some(Delay::Queued)),
+                Err(Delay::Queued) => self.record_progress(node, view, Some(Delay::Queued)),
                 Err(blocked) => {
                     delayed.push((view, blocked));
                     continue;
@@ -242,25 +242,26 @@ impl<'a> Planner<'a> {
             excess = excess.saturating_sub(bytes);
         }
         if excess > 0 {
-            delayed.into_iter().for_each(|(view, delay)| self.note(node, view, Some(delay)));
+            delayed.into_iter().for_each(|(view, delay)| self.record_progress(node, view, Some(delay)));
         }
         is_moving(self)
     }
 
-    /// The emptiest node that stays clear of its own threshold, and keeps the racks as spread.
-    fn receiver(&self, view: PartitionView<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
-        if let Some(obstacle) = view.obstacle() {
-            return Err(Delay::Blocked(obstacle));
+    /// The emptiest node that stays below its own threshold, and does not worsen the spread over
+    /// racks.
+    fn choose_shed_target(&self, view: PartitionView<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
+        if let Some(blocker) = view.blocker() {
+            return Err(Delay::Blocked(blocker));
         }
         let replicas = &view.partition.replicas;
-        let mates = |id: NodeId| self.rack_mates(replicas, id, from);
+        let rack_peers = |id: NodeId| self.replicas_in_rack(replicas, id, from);
         let spare = self.usable.iter().copied();
         let mut spare =
-            spare.filter(|id| !replicas.contains(id) && mates(*id) <= mates(from)).peekable();
+            spare.filter(|id| !replicas.contains(id) && rack_peers(*id) <= rack_peers(from)).peekable();
         spare.peek().ok_or(Delay::Blocked(Obstacle::NoSpareNode))?;
         let fitting = spare.filter(|id| self.usage.spare_bytes(*id) >= Some(bytes));
         let best = fitting
-            .min_by_key(|id| (mates(*id), !self.has_slot(*id), self.usage.used_permille(*id)));
+            .min_by_key(|id| (rack_peers(*id), !self.has_slot(*id), self.usage.used_permille(*id)));
         let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
@@ -279,12 +280,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Moves one replica along the best of the `ways`: to the emptiest rack, and then from the
-    /// fullest node to the emptiest.
+    /// Moves one replica by the best of the `options`, which are pairs of source and target: to the
+    /// emptiest rack, and then from the fullest node to the emptiest.
     pub(super) fn spread(
         &mut self,
         view: PartitionView<'_>,
-        ways: impl Iterator<Item = (NodeId, NodeId)>,
+        options: impl Iterator<Item = (NodeId, NodeId)>,
     ) -> Result<(), Delay> {
         let topic = view.topic.id;
         let replicas = &view.partition.replicas;
@@ -292,12 +293,12 @@ impl<'a> Planner<'a> {
         // Nodes on a file system that other files have filled must still get their replicas.
         let fits = |id: NodeId| {
             self.usage.spare_bytes(id) >= Some(bytes)
-                || (self.is_all_tight && self.usage.stays_small(id, bytes))
+                || (self.are_all_nearly_full && self.usage.fits_quarter_of_free(id, bytes))
         };
         let loads = |id: NodeId| [Some(topic), None].map(|scope| self.load(scope, id));
-        let best = ways.filter(|(_, new)| fits(*new)).min_by_key(|&(old, new)| {
-            let mates = |id: NodeId| self.rack_mates(replicas, id, old);
-            (mates(new), Reverse(mates(old)), loads(new), Reverse(loads(old)))
+        let best = options.filter(|(_, new)| fits(*new)).min_by_key(|&(old, new)| {
+            let rack_peers = |id: NodeId| self.replicas_in_rack(replicas, id, old);
+            (rack_peers(new), Reverse(rack_peers(old)), loads(new), Reverse(loads(old)))
         });
         let (old, new) = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
         if !self.has_slot(new) {
@@ -308,14 +309,14 @@ impl<'a> Planner<'a> {
         for scope in [Some(topic), None] {
             self.counts.entry((scope, old)).and_modify(|count| *count = count.saturating_sub(1));
         }
-        self.share_lead(topic, replicas, &mut to);
+        self.choose_preferred_leader(topic, replicas, &mut to);
         self.push(view, to);
         Ok(())
     }
 
     /// Prefers the replica that leads the fewest of the topic, because a rack that had no replica
     /// leads nothing.
-    fn share_lead(&mut self, topic: TopicId, from: &[NodeId], to: &mut [NodeId]) {
+    fn choose_preferred_leader(&mut self, topic: TopicId, from: &[NodeId], to: &mut [NodeId]) {
         if let Some(led) = from.first().and_then(|id| self.leaders.get_mut(&(topic, *id))) {
             *led = led.saturating_sub(1);
         }
@@ -341,7 +342,7 @@ impl<'a> Planner<'a> {
     }
 
     /// How many live `replicas` other than `except` are in the rack of `node`.
-    fn rack_mates(&self, replicas: &[NodeId], node: NodeId, except: NodeId) -> usize {
+    fn replicas_in_rack(&self, replicas: &[NodeId], node: NodeId, except: NodeId) -> usize {
         let rack = |id: NodeId| self.state.broker(id).and_then(|broker| broker.rack.as_deref());
         let others = replicas.iter().filter(|id| **id != except && !self.dead.contains(id));
         others.filter(|id| rack(**id) == rack(node)).count()
@@ -374,18 +375,18 @@ impl<'a> Planner<'a> {
         let from = view.partition.target();
         if to != from {
             let bytes = self.sizes.get(topic, partition).unwrap_or(0);
-            self.moved.insert((topic, partition));
+            self.moved.insert(PartitionId::new(topic, partition));
             self.moves.push(Move { topic, partition, from, to, bytes });
         }
     }
 
-    fn note(&mut self, node: NodeId, view: PartitionView<'_>, delay: Option<Delay>) {
-        tally(self.progress.entry(node).or_default(), view, delay);
+    fn record_progress(&mut self, node: NodeId, view: PartitionView<'_>, delay: Option<Delay>) {
+        count_replica(self.progress.entry(node).or_default(), view, delay);
     }
 }
 
 /// Counts one replica as moving, or by its `delay`.
-pub(super) fn tally(progress: &mut Progress, view: PartitionView<'_>, delay: Option<Delay>) {
+pub(super) fn count_replica(progress: &mut Progress, view: PartitionView<'_>, delay: Option<Delay>) {
     let reason = match delay {
         None => return progress.moving += 1,
         Some(Delay::Queued) => return progress.queued += 1,
@@ -398,8 +399,8 @@ pub(super) fn tally(progress: &mut Progress, view: PartitionView<'_>, delay: Opt
     for blocked in progress.blocked.iter_mut().filter(|blocked| blocked.reason == reason) {
         blocked.replicas += 1;
         // Users' own topics come before the internal ones.
-        let own = blocked.examples.partition_point(|example| !example.starts_with("__"));
-        let at = if name.starts_with("__") { blocked.examples.len() } else { own };
+        let user_topics_end = blocked.examples.partition_point(|example| !example.starts_with("__"));
+        let at = if name.starts_with("__") { blocked.examples.len() } else { user_topics_end };
         if at < BLOCKED_EXAMPLES_MAX {
             blocked.examples.insert(at, format!("{name}-{}", view.index));
             blocked.examples.truncate(BLOCKED_EXAMPLES_MAX);

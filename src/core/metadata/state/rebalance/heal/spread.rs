@@ -1,6 +1,6 @@
 //! Decides which partitions give a replica to a rack that holds fewer of them, and when.
 //!
-//! Nothing is missing meanwhile, so these moves come after all others. They keep the rules of a
+//! No replica is missing meanwhile, so these moves come after all others. They keep the rules of a
 //! rebalance on pins and disks, and neither a rebalance nor shedding makes racks worse, so no
 //! replica moves back. A move is not reverted if its target goes down: it goes on when the node
 //! returns.
@@ -17,36 +17,37 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The controller's memory of the repair of racks, for one term.
 #[derive(Debug, Default)]
-pub(super) struct Spreader {
-    /// Since when each node has taken replicas. A restart, which may change its rack, counts
-    /// afresh.
+pub(super) struct RackRepair {
+    /// Since when each node has taken replicas. A restart, which may change its rack, resets the
+    /// time.
     usable: BTreeMap<NodeId, (BrokerEpoch, u64)>,
     /// The usable nodes that have stayed long enough to get replicas.
     settled: BTreeSet<NodeId>,
     is_automatic: bool,
-    /// The cancelled rebalance after which no replicas shared a rack any more.
-    outlived_run: Option<u64>,
+    /// The number of a cancelled rebalance that no longer blocks the repair, because no replicas
+    /// shared a rack after it.
+    resolved_cancelled_run: Option<u64>,
     /// Whether some partition waits only for [`Self::plan`].
     is_due: bool,
     progress: Progress,
 }
 
-impl Spreader {
+impl RackRepair {
     /// Notes which nodes have settled. Those of one rack that return together settle together, or
     /// the first would get all replicas.
     pub(super) fn tick(&mut self, now_ms: u64, state: &State) {
         let before = std::mem::take(&mut self.usable);
-        let mut stays = Vec::new();
+        let mut uptimes = Vec::new();
         for broker in state.brokers().filter(|broker| state.takes_replicas(broker.id)) {
-            let known = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
-            let since_ms = known.map_or(now_ms, |(_, since_ms)| *since_ms);
+            let previous = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
+            let since_ms = previous.map_or(now_ms, |(_, since_ms)| *since_ms);
             self.usable.insert(broker.id, (broker.epoch, since_ms));
-            stays.push((broker, now_ms.saturating_sub(since_ms)));
+            uptimes.push((broker, now_ms.saturating_sub(since_ms)));
         }
-        let recent = stays.iter().filter(|(_, ms)| *ms < RACK_SETTLE_MS);
+        let recent = uptimes.iter().filter(|(_, ms)| *ms < RACK_SETTLE_MS);
         let unsettled: BTreeSet<Option<&str>> =
             recent.map(|(broker, _)| broker.rack.as_deref()).collect_tree();
-        let settled = stays.iter().filter(|(broker, ms)| {
+        let settled = uptimes.iter().filter(|(broker, ms)| {
             *ms >= RACK_SETTLE_MS_MAX || !unsettled.contains(&broker.rack.as_deref())
         });
         self.settled = settled.map(|(broker, _)| broker.id).collect_tree();
@@ -57,7 +58,7 @@ impl Spreader {
     pub(super) fn scan_racks(&mut self, state: &State, rebalances_on_join: bool) {
         let run = &state.rebalancing.run;
         // Otherwise the moves that an operator has just reverted would start again at once.
-        let is_cancelled = run.phase == Phase::Cancelled && self.outlived_run != Some(run.number);
+        let is_cancelled = run.phase == Phase::Cancelled && self.resolved_cancelled_run != Some(run.number);
         self.is_automatic = rebalances_on_join
             && !is_cancelled
             && state.metadata_version().supports(Feature::RackSpread);
@@ -68,7 +69,7 @@ impl Spreader {
         });
         self.is_due = is_due;
         if is_cancelled && self.progress.is_empty() {
-            self.outlived_run = Some(run.number);
+            self.resolved_cancelled_run = Some(run.number);
         }
     }
 
@@ -85,12 +86,12 @@ impl Spreader {
         planner.prepare_to_spread();
         self.progress = self.visit(state, &mut |view, racks| {
             let all = racks.improvements(&view.partition.replicas);
-            planner.spread(view, all.filter(|way| self.is_open(*way)))
+            planner.spread(view, all.filter(|option| self.is_move_allowed(*option)))
         });
     }
 
     /// Calls `start` for each partition that may move now, and counts all that should.
-    fn visit(&self, state: &State, start: &mut Start<'_>) -> Progress {
+    fn visit(&self, state: &State, start: &mut StartMove<'_>) -> Progress {
         let mut progress = Progress::default();
         let racks = Racks::of(state);
         if !racks.can_spread() {
@@ -110,16 +111,17 @@ impl Spreader {
                     } else {
                         Some(Delay::Blocked(Obstacle::NoUsableNode))
                     };
-                    moves::tally(&mut progress, view, delay);
+                    moves::count_replica(&mut progress, view, delay);
                 }
             } else if racks.is_misplaced(&partition.replicas) {
                 let delay = self.delay(view, &racks, is_rebalancing);
-                moves::tally(&mut progress, view, delay.or_else(|| start(view, &racks).err()));
+                moves::count_replica(&mut progress, view, delay.or_else(|| start(view, &racks).err()));
             }
         }
         progress
     }
 
+    /// Why the partition cannot move now, or `None` if it can.
     fn delay(
         &self,
         view: PartitionView<'_>,
@@ -127,7 +129,7 @@ impl Spreader {
         is_rebalancing: bool,
     ) -> Option<Delay> {
         let PartitionView { topic, index, partition } = view;
-        let ways = || racks.improvements(&partition.replicas);
+        let options = || racks.improvements(&partition.replicas);
         let is_usable = |(from, to): (NodeId, NodeId)| {
             self.usable.contains_key(&from) && self.usable.contains_key(&to)
         };
@@ -137,18 +139,19 @@ impl Spreader {
             () if partition.isr.len() < partition.replicas.len() => {
                 Delay::Blocked(Obstacle::TooFewInSync)
             }
-            () if !ways().any(is_usable) => Delay::Blocked(Obstacle::NoUsableNode),
+            () if !options().any(is_usable) => Delay::Blocked(Obstacle::NoUsableNode),
             () if is_rebalancing => Delay::Queued,
             () if !self.is_automatic => Delay::Blocked(Obstacle::NotAutomatic),
-            () if !ways().any(|way| self.is_open(way)) => Delay::Queued,
+            () if !options().any(|option| self.is_move_allowed(option)) => Delay::Queued,
             () => return None,
         })
     }
 
-    fn is_open(&self, (from, to): (NodeId, NodeId)) -> bool {
+    /// Whether the source is usable and the target has settled.
+    fn is_move_allowed(&self, (from, to): (NodeId, NodeId)) -> bool {
         self.usable.contains_key(&from) && self.settled.contains(&to)
     }
 }
 
 /// Starts the move of one partition, or says why it waits.
-type Start<'a> = dyn FnMut(PartitionView<'_>, &Racks<'_>) -> Result<(), Delay> + 'a;
+type StartMove<'a> = dyn FnMut(PartitionView<'_>, &Racks<'_>) -> Result<(), Delay> + 'a;

@@ -38,7 +38,7 @@ pub(super) struct Timers {
     running: BTreeMap<NodeId, Timer>,
     ticked_ms: u64,
     /// A timer with at least this much time left will not expire, unless a node returns.
-    first_held_ms: Option<u64>,
+    first_paused_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +90,8 @@ impl Timers {
         (absences != *committed).then_some(absences)
     }
 
-    /// Stops the late timers in a mass outage, and finds out which others a later one will stop.
+    /// Holds the timers at half their timeout in a mass outage, and predicts which timers a later
+    /// mass outage will hold.
     fn pause_mass_outage(&mut self, state: &State) {
         if self.is_mass_outage(state, 0) {
             for timer in self.running.values_mut() {
@@ -98,7 +99,7 @@ impl Timers {
             }
         }
         let ends: BTreeSet<u64> = self.running.values().map(Timer::remaining_ms).collect_tree();
-        self.first_held_ms = ends.into_iter().find(|ms| self.is_mass_outage(state, *ms));
+        self.first_paused_ms = ends.into_iter().find(|ms| self.is_mass_outage(state, *ms));
     }
 
     /// Whether there is a mass outage in `ahead_ms`, if no node returns and earlier timers expire.
@@ -137,7 +138,7 @@ impl Timers {
     pub(super) fn stage(&self, id: NodeId) -> (DownState, Option<u64>) {
         match self.running.get(&id).map(Timer::remaining_ms) {
             None => (DownState::Kept, None),
-            Some(ms) if self.first_held_ms.is_some_and(|held| ms >= held) => {
+            Some(ms) if self.first_paused_ms.is_some_and(|paused_ms| ms >= paused_ms) => {
                 (DownState::Paused, None)
             }
             Some(ms) => (DownState::Waiting, Some(ms)),

@@ -1,7 +1,7 @@
 //! Evens out bytes by exchanging large replicas for small ones, which keeps the counts even.
 
-use super::Counted as _;
-use super::replicas::Board;
+use super::CountBalancer as _;
+use super::replicas::WorkingLayout;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const COPIED_PER_GAIN_MAX: u64 = 5;
 /// A replica that leaves the heavier node, and the one that comes back, if any.
 type Exchange = (usize, Option<usize>);
 
-impl Board<'_> {
+impl WorkingLayout<'_> {
     pub(super) fn even_bytes(&mut self) {
         let sum: u64 = self.nodes.iter().filter_map(|id| self.bytes.get(id)).sum();
         let mean = sum / self.nodes.len().max(1) as u64;
@@ -75,8 +75,8 @@ impl Board<'_> {
                 let ideal = (group, size(large).saturating_sub(gap / 2), 0);
                 let nearest =
                     [returning.range(..ideal).next_back(), returning.range(ideal..).next()];
-                let nearest = nearest.into_iter().flatten().filter(|found| found.0 == group);
-                exchanges.extend(nearest.map(|found| (large, Some(found.2))));
+                let nearest = nearest.into_iter().flatten().filter(|entry| entry.0 == group);
+                exchanges.extend(nearest.map(|entry| (large, Some(entry.2))));
                 if group.is_none() && self.held.stays_even(None, heavy, light) {
                     exchanges.push((large, None));
                 }
@@ -87,8 +87,8 @@ impl Board<'_> {
             let net = size(large).checked_sub(back)?;
             let gain = gap.checked_sub(gap.abs_diff(2 * net)).filter(|gain| *gain > 0)?;
             let copied = size(large) + back;
-            let merit = (gain * COPIED_PER_GAIN_MAX).checked_sub(copied)?;
-            Some((merit, (large, small)))
+            let score = (gain * COPIED_PER_GAIN_MAX).checked_sub(copied)?;
+            Some((score, (large, small)))
         });
         rated.max().map(|(_, exchange)| exchange)
     }

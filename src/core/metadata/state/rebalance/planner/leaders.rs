@@ -1,6 +1,6 @@
 //! Evens out preferred leaders by reordering replicas. Nothing is copied for this.
 
-use super::{Counted, Item, LayoutBroker, Tally, usable};
+use super::{CountBalancer, Item, LayoutBroker, ItemsByNode, usable};
 use crate::limits::rebalance::ROUNDS_MAX;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,7 +11,7 @@ pub(in crate::state) fn balance_leaders(
     items: &[Item],
 ) -> Vec<Vec<NodeId>> {
     let nodes = usable(brokers);
-    let mut leaders = Leaders { items, nodes: &nodes, led: Tally::new(items), next_topic: 0 };
+    let mut leaders = LeaderBalancer { items, nodes: &nodes, led: ItemsByNode::new(items), next_topic: 0 };
     for (at, item) in items.iter().enumerate() {
         let current = item.leader.filter(|id| item.replicas.contains(id));
         let in_order = item.replicas.first().into_iter().chain(&current).chain(&item.replicas);
@@ -33,14 +33,14 @@ pub(in crate::state) fn balance_leaders(
     layout
 }
 
-struct Leaders<'a> {
+struct LeaderBalancer<'a> {
     items: &'a [Item],
     nodes: &'a BTreeSet<NodeId>,
-    led: Tally,
+    led: ItemsByNode,
     next_topic: usize,
 }
 
-impl Leaders<'_> {
+impl LeaderBalancer<'_> {
     /// A node that is down or drained stays preferred, so that it leads again when it is back.
     fn can_reorder(&self, item: usize) -> bool {
         let item = &self.items[item];
@@ -49,7 +49,7 @@ impl Leaders<'_> {
 
     /// Passes a leadership along the shortest chain of partitions from one node to the other. The
     /// nodes in between give up one leadership and gain another.
-    fn pass_on(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
+    fn transfer_along_chain(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
         let mut reached_by: BTreeMap<NodeId, (NodeId, usize)> = BTreeMap::new();
         let mut frontier = VecDeque::from([from]);
         while let Some(node) = frontier.pop_front() {
@@ -77,8 +77,8 @@ impl Leaders<'_> {
     }
 }
 
-impl Counted for Leaders<'_> {
-    fn tally(&self) -> &Tally {
+impl CountBalancer for LeaderBalancer<'_> {
+    fn items_by_node(&self) -> &ItemsByNode {
         &self.led
     }
 
@@ -88,12 +88,12 @@ impl Counted for Leaders<'_> {
 
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
         if let Some(topic) = topic {
-            return self.pass_on(topic, from, to);
+            return self.transfer_along_chain(topic, from, to);
         }
         let topics = self.led.by_topic.len();
         (0..topics).any(|_| {
             self.next_topic = (self.next_topic + 1) % topics;
-            self.led.can_spare(self.next_topic, from, to) && self.pass_on(self.next_topic, from, to)
+            self.led.can_spare(self.next_topic, from, to) && self.transfer_along_chain(self.next_topic, from, to)
         })
     }
 }

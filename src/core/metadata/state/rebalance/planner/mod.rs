@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(in crate::state) use leaders::balance_leaders;
 
-/// One partition.
+/// One partition, as the planner sees it.
 #[derive(Debug, Clone)]
 pub(in crate::state) struct Item {
     /// The topic's number, counted from zero.
@@ -35,7 +35,8 @@ pub(in crate::state) struct Item {
 pub(super) struct Capacity {
     /// The usable nodes' shares of the replicas. Empty if they are equal.
     pub(super) shares: BTreeMap<NodeId, u64>,
-    /// The bytes that a node may receive, or `None` for no replica at all. Others have no limit.
+    /// The bytes that a node may receive, or `None` for no replica at all. Nodes without an entry
+    /// have no limit.
     pub(super) free: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -46,19 +47,19 @@ pub(super) fn balance(
     capacity: &Capacity,
     balance_bytes: bool,
 ) -> Vec<Vec<NodeId>> {
-    let mut board = replicas::Board::new(brokers, items, capacity);
+    let mut layout = replicas::WorkingLayout::new(brokers, items, capacity);
     for _ in 0..ROUNDS_MAX {
-        let moves = board.moves;
-        board.spread_over_racks();
-        board.even_counts();
+        let moves = layout.moves;
+        layout.spread_over_racks();
+        layout.even_counts();
         if balance_bytes {
-            board.even_bytes();
+            layout.even_bytes();
         }
-        if board.moves == moves {
+        if layout.moves == moves {
             break;
         }
     }
-    balance_leaders(brokers, &board.into_items())
+    balance_leaders(brokers, &layout.into_items())
 }
 
 fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
@@ -67,7 +68,7 @@ fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
 
 /// The items that each node holds or leads.
 #[derive(Debug)]
-struct Tally {
+struct ItemsByNode {
     /// Each node's items, by topic. Searches rotate a queue, so that repeated ones do not scan the
     /// same items first.
     by_topic: Vec<BTreeMap<NodeId, VecDeque<usize>>>,
@@ -80,7 +81,7 @@ struct Tally {
     sums: BTreeMap<Option<usize>, i64>,
 }
 
-impl Tally {
+impl ItemsByNode {
     fn new(items: &[Item]) -> Self {
         let topics = items.iter().map(|item| item.topic + 1).max().unwrap_or(0);
         let (totals, shares, sums) = Default::default();
@@ -88,7 +89,7 @@ impl Tally {
     }
 
     /// Sets the nodes' shares. Call it once all items are added, because it sums them.
-    fn divide(&mut self, shares: &BTreeMap<NodeId, u64>) {
+    fn set_shares(&mut self, shares: &BTreeMap<NodeId, u64>) {
         self.shares = shares.iter().map(|(id, share)| (*id, share.cast_signed())).collect_tree();
         self.unit = self.shares.values().sum::<i64>().max(1);
         let sum = |scope| (scope, shares.keys().map(|id| self.held(scope, *id)).sum());
@@ -155,20 +156,20 @@ impl Tally {
     }
 }
 
-/// Something that nodes should have equal numbers of.
-trait Counted {
-    fn tally(&self) -> &Tally;
+/// Evens out the number of replicas, or of leaders, that the nodes have.
+trait CountBalancer {
+    fn items_by_node(&self) -> &ItemsByNode;
 
     /// Breaks ties: of two nodes with equal counts, the heavier gives and the lighter receives.
     fn weight(&self, node: NodeId) -> u64;
 
-    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. False if none can
-    /// move.
+    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. Returns false if none
+    /// can move.
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool;
 
     /// Evens out each topic, then the totals. Returns whether anything moved.
     fn even_out(&mut self, nodes: &BTreeSet<NodeId>) -> bool {
-        let scopes = (0..self.tally().by_topic.len()).map(Some).chain([None]);
+        let scopes = (0..self.items_by_node().by_topic.len()).map(Some).chain([None]);
         let mut moved = false;
         for topic in scopes {
             let mut blocked = BTreeSet::new();
@@ -190,15 +191,15 @@ trait Counted {
         topic: Option<usize>,
         blocked: &BTreeSet<(NodeId, NodeId)>,
     ) -> Option<(NodeId, NodeId)> {
-        let tally = self.tally();
-        if topic.is_some_and(|topic| tally.by_topic[topic].values().all(|held| held.len() < 2)) {
+        let items_by_node = self.items_by_node();
+        if topic.is_some_and(|topic| items_by_node.by_topic[topic].values().all(|held| held.len() < 2)) {
             return None;
         }
-        let rank = |id| (tally.excess(topic, id), tally.excess(None, id), self.weight(id), id);
+        let rank = |id| (items_by_node.excess(topic, id), items_by_node.excess(None, id), self.weight(id), id);
         let mut order: Vec<_> = nodes.iter().copied().map(rank).collect();
         order.sort_unstable();
         order.iter().rev().find_map(|&(high, .., from)| {
-            let lower = order.iter().take_while(|(low, ..)| tally.is_uneven(high, *low));
+            let lower = order.iter().take_while(|(low, ..)| items_by_node.is_uneven(high, *low));
             lower.map(|&(.., to)| (from, to)).find(|pair| !blocked.contains(pair))
         })
     }

@@ -3,7 +3,7 @@
 //! No move puts more of a partition's replicas into one rack, changes a fixed partition, or exceeds
 //! a disk's capacity.
 
-use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
+use super::{Capacity, CountBalancer, Item, LayoutBroker, ItemsByNode, usable};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,10 @@ const BYTES_SEARCH_MAX: usize = 20_000_000;
 
 /// A layout while it is being balanced.
 #[derive(Debug)]
-pub(super) struct Board<'a> {
+pub(super) struct WorkingLayout<'a> {
     pub(super) items: &'a [Item],
     pub(super) nodes: BTreeSet<NodeId>,
-    pub(super) held: Tally,
+    pub(super) held: ItemsByNode,
     pub(super) moves: usize,
     /// How many more replicas the search for even bytes may examine.
     pub(super) search_budget: usize,
@@ -26,16 +26,16 @@ pub(super) struct Board<'a> {
     replicas: Vec<Vec<NodeId>>,
     pub(super) bytes: BTreeMap<NodeId, u64>,
     /// How many bytes fewer than the largest disk each node should hold.
-    handicaps: BTreeMap<NodeId, u64>,
+    byte_offsets: BTreeMap<NodeId, u64>,
     /// What is left of [`Capacity::free`]. A replica that leaves frees nothing, because it is
     /// deleted only after its move.
     free: BTreeMap<NodeId, Option<u64>>,
     next_topic: usize,
 }
 
-impl<'a> Board<'a> {
+impl<'a> WorkingLayout<'a> {
     pub(super) fn new(brokers: &'a [LayoutBroker], items: &'a [Item], capacity: &Capacity) -> Self {
-        let mut held = Tally::new(items);
+        let mut held = ItemsByNode::new(items);
         let mut bytes: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (at, item) in items.iter().enumerate() {
             for node in &item.replicas {
@@ -43,13 +43,13 @@ impl<'a> Board<'a> {
                 *bytes.entry(*node).or_default() += item.bytes;
             }
         }
-        held.divide(&capacity.shares);
+        held.set_shares(&capacity.shares);
         let sum: u64 = capacity.shares.keys().filter_map(|id| bytes.get(id)).sum();
         let per_share = sum / held.unit.cast_unsigned();
         let largest = capacity.shares.values().copied().max().unwrap_or(0);
-        let handicap = |(id, share): (&NodeId, &u64)| (*id, (largest - share) * per_share);
+        let byte_offset = |(id, share): (&NodeId, &u64)| (*id, (largest - share) * per_share);
         Self {
-            handicaps: capacity.shares.iter().map(handicap).collect_tree(),
+            byte_offsets: capacity.shares.iter().map(byte_offset).collect_tree(),
             free: capacity.free.clone(),
             items,
             nodes: usable(brokers),
@@ -65,9 +65,9 @@ impl<'a> Board<'a> {
 
     /// The items on their new replicas. A replica that stays keeps its position.
     pub(super) fn into_items(self) -> Vec<Item> {
-        let arrange = |(item, now): (&Item, Vec<NodeId>)| {
-            let mut added = now.iter().filter(|id| !item.replicas.contains(id));
-            let kept_or_added = |id| if now.contains(id) { Some(id) } else { added.next() };
+        let arrange = |(item, current): (&Item, Vec<NodeId>)| {
+            let mut added = current.iter().filter(|id| !item.replicas.contains(id));
+            let kept_or_added = |id| if current.contains(id) { Some(id) } else { added.next() };
             let replicas = item.replicas.iter().filter_map(kept_or_added).copied().collect();
             Item { replicas, ..*item }
         };
@@ -75,8 +75,8 @@ impl<'a> Board<'a> {
     }
 
     /// How many of the item's replicas, other than `except`, are in the rack of `node`. Nodes
-    /// without a rack form one.
-    fn rack_mates(&self, item: usize, node: NodeId, except: NodeId) -> usize {
+    /// without a rack count as one rack.
+    fn replicas_in_rack(&self, item: usize, node: NodeId, except: NodeId) -> usize {
         let rack = self.racks.get(&node);
         self.replicas[item].iter().filter(|id| **id != except && self.racks.get(id) == rack).count()
     }
@@ -84,7 +84,7 @@ impl<'a> Board<'a> {
     pub(super) fn can_move(&self, item: usize, from: NodeId, to: NodeId) -> bool {
         !self.items[item].fixed
             && !self.replicas[item].contains(&to)
-            && self.rack_mates(item, to, from) <= self.rack_mates(item, from, from)
+            && self.replicas_in_rack(item, to, from) <= self.replicas_in_rack(item, from, from)
             && (self.items[item].replicas.contains(&to)
                 || self.free.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
     }
@@ -131,48 +131,48 @@ impl<'a> Board<'a> {
             (self.held.excess(Some(topic), id), self.held.excess(None, id), self.weight(id))
         };
         let movable = self.replicas[item].iter().copied().filter(|id| self.nodes.contains(id));
-        let from = movable.max_by_key(|id| (self.rack_mates(item, *id, *id), load(*id)))?;
-        let mates = Some(self.rack_mates(item, from, from)).filter(|mates| *mates > 0)?;
+        let from = movable.max_by_key(|id| (self.replicas_in_rack(item, *id, *id), load(*id)))?;
+        let rack_peers = Some(self.replicas_in_rack(item, from, from)).filter(|rack_peers| *rack_peers > 0)?;
         let free = self.nodes.iter().copied().filter(|to| self.can_move(item, from, *to));
-        let to = free.min_by_key(|to| (self.rack_mates(item, *to, from), load(*to)))?;
-        (self.rack_mates(item, to, from) < mates).then_some((from, to))
+        let to = free.min_by_key(|to| (self.replicas_in_rack(item, *to, from), load(*to)))?;
+        (self.replicas_in_rack(item, to, from) < rack_peers).then_some((from, to))
     }
 
     pub(super) fn even_counts(&mut self) {
         self.even_out(&self.nodes.clone());
     }
 
-    fn add_candidates(&mut self, topic: usize, from: NodeId, to: NodeId, found: &mut Vec<usize>) {
+    fn add_candidates(&mut self, topic: usize, from: NodeId, to: NodeId, candidates: &mut Vec<usize>) {
         for _ in 0..self.held.count(topic, from) {
-            if found.len() >= CANDIDATES_MAX {
+            if candidates.len() >= CANDIDATES_MAX {
                 return;
             }
-            found.extend(self.held.rotate(topic, from).filter(|i| self.can_move(*i, from, to)));
+            candidates.extend(self.held.rotate(topic, from).filter(|i| self.can_move(*i, from, to)));
         }
     }
 }
 
-impl Counted for Board<'_> {
-    fn tally(&self) -> &Tally {
+impl CountBalancer for WorkingLayout<'_> {
+    fn items_by_node(&self) -> &ItemsByNode {
         &self.held
     }
 
     fn weight(&self, node: NodeId) -> u64 {
-        self.bytes.get(&node).into_iter().chain(self.handicaps.get(&node)).sum()
+        self.bytes.get(&node).into_iter().chain(self.byte_offsets.get(&node)).sum()
     }
 
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         if let Some(topic) = topic {
-            self.add_candidates(topic, from, to, &mut found);
+            self.add_candidates(topic, from, to, &mut candidates);
         } else {
             let topics = self.held.by_topic.len();
             for _ in 0..topics {
                 self.next_topic = (self.next_topic + 1) % topics;
                 if self.held.can_spare(self.next_topic, from, to) {
-                    self.add_candidates(self.next_topic, from, to, &mut found);
+                    self.add_candidates(self.next_topic, from, to, &mut candidates);
                 }
-                if found.len() >= CANDIDATES_MAX {
+                if candidates.len() >= CANDIDATES_MAX {
                     break;
                 }
             }
@@ -182,7 +182,7 @@ impl Counted for Board<'_> {
         let surplus = (gap / self.held.unit).max(2).cast_unsigned();
         let ideal = self.weight(from).saturating_sub(self.weight(to)) / surplus;
         let rank = |i: &usize| (self.cost(*i, from, to), self.items[*i].bytes.abs_diff(ideal));
-        let Some(item) = found.into_iter().min_by_key(rank) else { return false };
+        let Some(item) = candidates.into_iter().min_by_key(rank) else { return false };
         self.move_replica(item, from, to);
         true
     }

@@ -14,7 +14,7 @@ use purlin_admin_api::health::Finding;
 use purlin_admin_api::rebalance::{DownState, HealingStatus, Progress};
 use purlin_base::types::NodeId;
 
-/// Fewer racks cannot all hold a minority of the voters.
+/// With fewer racks than this, one rack holds at least half of the voters.
 const RACKS_MIN: usize = 3;
 
 /// The findings about racks. It takes one pass over the partitions, and none in a cluster with
@@ -22,11 +22,11 @@ const RACKS_MIN: usize = 3;
 #[must_use]
 pub fn rack_findings(state: &State, voters: &[NodeId], healing: &HealingStatus) -> Vec<Finding> {
     let racks = Racks::of(state);
-    let mut all = Vec::from_iter(missing(&racks));
+    let mut all = Vec::from_iter(missing_rack_finding(&racks));
     if racks.members.len() > 1 {
-        all.extend(down(state, &racks, healing));
-        all.extend(shared(&healing.racks));
-        all.extend(critical(state, &racks, voters));
+        all.extend(down_rack_findings(state, &racks, healing));
+        all.extend(shared_rack_findings(&healing.racks));
+        all.extend(critical_rack_findings(state, &racks, voters));
     }
     all
 }
@@ -40,7 +40,7 @@ fn partitions(count: usize) -> String {
     format!("{count} {}", if count == 1 { "partition" } else { "partitions" })
 }
 
-fn missing(racks: &Racks<'_>) -> Option<Finding> {
+fn missing_rack_finding(racks: &Racks<'_>) -> Option<Finding> {
     (!racks.members.is_empty() && !racks.unassigned.is_empty()).then(|| {
         codes::RACK_MISSING.finding(format!(
             "no rack is set on {}, so replicas that share a rack are not moved apart; add \
@@ -50,11 +50,11 @@ fn missing(racks: &Racks<'_>) -> Option<Finding> {
     })
 }
 
-fn down(state: &State, racks: &Racks<'_>, healing: &HealingStatus) -> Vec<Finding> {
+fn down_rack_findings(state: &State, racks: &Racks<'_>, healing: &HealingStatus) -> Vec<Finding> {
     let is_fenced = |id: &NodeId| state.broker(*id).is_some_and(|broker| broker.fenced);
     // The cluster is healthy once such a node holds nothing.
     let is_replaced = |id: &NodeId| {
-        healing.down.iter().any(|one| one.node == *id && one.state == DownState::Replaced)
+        healing.down.iter().any(|down_node| down_node.node == *id && down_node.state == DownState::Replaced)
     };
     let down = racks
         .members
@@ -67,7 +67,7 @@ fn down(state: &State, racks: &Racks<'_>, healing: &HealingStatus) -> Vec<Findin
     .collect()
 }
 
-fn shared(progress: &Progress) -> Vec<Finding> {
+fn shared_rack_findings(progress: &Progress) -> Vec<Finding> {
     let Progress { moving, queued, blocked } = progress;
     let mut all = Vec::new();
     if moving + queued > 0 {
@@ -82,7 +82,7 @@ fn shared(progress: &Progress) -> Vec<Finding> {
 }
 
 /// The racks whose loss would stop writes or the quorum, even with all other nodes up and in sync.
-fn critical(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding> {
+fn critical_rack_findings(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding> {
     let roster = Roster::of(state);
     let mut stops: Vec<Stop<'_>> =
         racks.members.values().map(|ids| Stop::new(ids, roster.clone())).collect();
@@ -94,7 +94,7 @@ fn critical(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding>
             // one rack.
             let target = partition.target();
             if target.len() > insync_min_of(configured, target.len())
-                && target.iter().any(|id| racks.held_beside(&target, *id) > 1)
+                && target.iter().any(|id| racks.count_in_rack_of(&target, *id) > 1)
             {
                 exposed.push(partition);
             }
@@ -109,16 +109,16 @@ fn critical(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding>
     let mut all = Vec::new();
     for (rack, stop) in racks.members.keys().zip(stops) {
         let cost = stop.cost(voters);
-        let mut report = |what: &str, cure: &str| {
-            let cure =
-                if has_few_racks { "to survive that, add nodes in a third rack" } else { cure };
+        let mut report = |what: &str, remedy: &str| {
+            let remedy =
+                if has_few_racks { "to survive that, add nodes in a third rack" } else { remedy };
             all.push(
                 codes::RACK_CRITICAL
-                    .finding(format!("losing rack {rack} would stop {what}; {cure}")),
+                    .finding(format!("losing rack {rack} would stop {what}; {remedy}")),
             );
         };
         if cost.lasting(Harm::Quorum).is_some() {
-            report("the metadata quorum, and with it all writes", quorum_cure(voters));
+            report("the metadata quorum, and with it all writes", quorum_remedy(voters));
         }
         if let Some(writes) = cost.lasting(Harm::Writes) {
             report(
@@ -130,7 +130,7 @@ fn critical(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding>
     all
 }
 
-fn quorum_cure(voters: &[NodeId]) -> &'static str {
+fn quorum_remedy(voters: &[NodeId]) -> &'static str {
     match voters.len() {
         ..RACKS_MIN => "run `purlin quorum set-voters 3`",
         RACKS_MIN => "a vote moves by itself once a node in a third rack is up and in sync",
@@ -140,9 +140,9 @@ fn quorum_cure(voters: &[NodeId]) -> &'static str {
 
 fn stopped_writes(cost: &Cost) -> String {
     // Users' own topics come before the internal ones.
-    let (internal, own): (Vec<&str>, Vec<&str>) =
+    let (internal, user_topics): (Vec<&str>, Vec<&str>) =
         cost.topics.iter().map(String::as_str).partition(|name| name.starts_with("__"));
-    let names: Vec<&str> = own.into_iter().chain(internal).take(BLOCKED_EXAMPLES_MAX).collect();
+    let names: Vec<&str> = user_topics.into_iter().chain(internal).take(BLOCKED_EXAMPLES_MAX).collect();
     let more = match cost.topic_count - names.len() {
         0 => String::new(),
         more => format!(" and {more} more topics"),
