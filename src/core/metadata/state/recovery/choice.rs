@@ -32,7 +32,9 @@ pub(super) struct Candidate<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wait {
     None,
+    /// The choice is safe, and the absent replicas get a short time to report.
     ForAll,
+    /// A second report is needed to confirm or repair the best log.
     ForSecond,
     /// The only ELR member that is present has a log that looks intact, and another member is
     /// absent.
@@ -50,7 +52,7 @@ pub(super) struct Choice {
     pub(super) absent: Vec<NodeId>,
 }
 
-/// The settings that bear on a [`Choice`].
+/// The settings that affect a [`Choice`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
     pub(super) insync_min: usize,
@@ -69,29 +71,30 @@ pub(super) fn choose(
     statuses: &BrokerStatuses,
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
-    let ballot = Ballot { partition, commit, committed, policy, statuses, reported };
-    let continuous = ballot
+    let inputs = ElectionInputs { partition, commit, committed, policy, statuses, reported };
+    let continuous = inputs
         .active()
-        .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
-        .filter(|one| one.log.corrupt == 0);
+        .filter(|candidate| candidate.log.trust == Trust::Continuous && partition.elr.contains(&candidate.node))
+        .filter(|candidate| candidate.log.corrupt == 0);
     if let Some(base) = most_complete(continuous) {
         // `base` may have led after losing records, which a replica that has returned still holds.
-        let longest = ballot.longest_covering(base);
+        let longest = inputs.longest_covering(base);
         let leader = if longest.log.end > base.log.end { longest } else { base };
-        return Some(ballot.choice(leader, Wait::None, None));
+        return Some(inputs.choice(leader, Wait::None, None));
     }
-    if let Some(leader) = ballot.never_created() {
-        return Some(ballot.choice(leader, Wait::None, None));
+    if let Some(leader) = inputs.never_created() {
+        return Some(inputs.choice(leader, Wait::None, None));
     }
-    let trusted = || ballot.active().filter(|one| ballot.is_trusted(one));
-    let intact = most_complete(trusted().filter(|one| one.log.corrupt == 0));
+    let trusted = || inputs.active().filter(|candidate| inputs.is_trusted(candidate));
+    let intact = most_complete(trusted().filter(|candidate| candidate.log.corrupt == 0));
     match intact.or_else(|| most_complete(trusted())) {
-        Some(base) => Some(ballot.extend(base)),
-        None => ballot.salvage(),
+        Some(base) => Some(inputs.choose_covering(base)),
+        None => inputs.choose_least_lossy(),
     }
 }
 
-struct Ballot<'a> {
+/// The inputs from which the leader of one partition is chosen.
+struct ElectionInputs<'a> {
     partition: &'a Partition,
     commit: Option<Commit>,
     /// The log start, the compaction horizon or the remote tier proves commits up to here.
@@ -101,15 +104,15 @@ struct Ballot<'a> {
     reported: &'a [Candidate<'a>],
 }
 
-impl<'a> Ballot<'a> {
+impl<'a> ElectionInputs<'a> {
     fn active(&self) -> impl Iterator<Item = Candidate<'a>> {
-        self.reported.iter().copied().filter(|one| one.active)
+        self.reported.iter().copied().filter(|candidate| candidate.active)
     }
 
     /// Replicas with working storage that cannot be elected yet.
     fn absent(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
-            !self.partition.offline.contains(id) && !self.active().any(|one| one.node == *id)
+            !self.partition.offline.contains(id) && !self.active().any(|candidate| candidate.node == *id)
         })
     }
 
@@ -119,7 +122,7 @@ impl<'a> Ballot<'a> {
     fn expected(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
             self.statuses.is_active(*id)
-                && !self.active().any(|one| one.node == *id)
+                && !self.active().any(|candidate| candidate.node == *id)
                 && !Mutant::ReopeningNotAwaited.is_active()
         })
     }
@@ -129,11 +132,11 @@ impl<'a> Ballot<'a> {
     /// return.
     fn confirming_members(&self) -> Vec<NodeId> {
         let last = self.partition.leader_last_known;
-        let spares_retained = self.policy.insync_min == 1
-            && self.active().any(|one| Some(one.node) == last && self.is_trusted(&one))
+        let ignores_retained = self.policy.insync_min == 1
+            && self.active().any(|candidate| Some(candidate.node) == last && self.is_trusted(&candidate))
             && !Mutant::RetainedWitnessAwaited.is_active();
-        let is_spared = |id: &NodeId| spares_retained && self.statuses.get(*id).stopping;
-        self.partition.elr.iter().copied().filter(|id| !is_spared(id)).collect()
+        let is_ignored = |id: &NodeId| ignores_retained && self.statuses.get(*id).stopping;
+        self.partition.elr.iter().copied().filter(|id| !is_ignored(id)).collect()
     }
 
     /// The ELR or, once that is empty, the last leader.
@@ -145,110 +148,110 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    fn is_trusted(&self, one: &Candidate<'_>) -> bool {
-        self.claims_completeness(one) && !self.lacks_committed(one)
+    fn is_trusted(&self, candidate: &Candidate<'_>) -> bool {
+        self.claims_completeness(candidate) && !self.lacks_committed(candidate)
     }
 
-    fn claims_completeness(&self, one: &Candidate<'_>) -> bool {
-        (self.eligible().contains(&one.node) || Mutant::IneligibleLogTrusted.is_active())
-            && (one.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
+    fn claims_completeness(&self, candidate: &Candidate<'_>) -> bool {
+        (self.eligible().contains(&candidate.node) || Mutant::IneligibleLogTrusted.is_active())
+            && (candidate.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
     }
 
-    /// Whether the metadata or another replica knows of committed records that `one` lacks.
-    fn lacks_committed(&self, one: &Candidate<'_>) -> bool {
-        if self.commit.is_some_and(|commit| one.log.lacks(commit)) {
+    /// Whether the metadata or another replica knows of committed records that `candidate` lacks.
+    fn lacks_committed(&self, candidate: &Candidate<'_>) -> bool {
+        if self.commit.is_some_and(|commit| candidate.log.lacks(commit)) {
             return true;
         }
         self.reported.iter().any(|other| {
             let committed = other.log.high_watermark;
             // A stale replica's high watermark may predate an unclean election.
             let current = self.claims_completeness(other)
-                || other.log.epoch_before(committed) >= one.log.last_epoch();
+                || other.log.epoch_before(committed) >= candidate.log.last_epoch();
             // A corrupt range may hide the start of an epoch, so only its length is evidence.
             let lacks = match other.log.corrupt {
-                0 => !one.log.contains(other.log, committed),
-                _ => one.log.end < committed,
+                0 => !candidate.log.contains(other.log, committed),
+                _ => candidate.log.end < committed,
             };
             current && lacks && !Mutant::OtherWatermarksIgnored.is_active()
         })
     }
 
     /// The longest intact ELR member, if one of three or more logs is corrupt, all others were
-    /// missing, and nobody knows of a commit. The corrupt one is on the faulty node, so the others
-    /// crashed before they created the log, and have lost nothing.
+    /// missing, and no replica knows of a commit. The corrupt one is on the faulty node, so the
+    /// others crashed before they created the log, and have lost nothing.
     ///
     /// They may have copied from it since. It then leads while it is trusted, because they may be
     /// able to repair it. Once it is not, they could never copy past its corrupt range.
     fn never_created(&self) -> Option<Candidate<'a>> {
         let (intact, corrupt): (Vec<_>, Vec<_>) =
-            self.active().partition(|one| one.log.corrupt == 0);
+            self.active().partition(|candidate| candidate.log.corrupt == 0);
         let [faulty] = corrupt[..] else { return None };
-        let are_empty = intact.iter().all(|one| one.log.end == Offset::ZERO);
+        let are_empty = intact.iter().all(|candidate| candidate.log.end == Offset::ZERO);
         let are_copies = self.committed == Offset::ZERO
             && !Mutant::LateCopiesIgnored.is_active()
             && intact
                 .iter()
-                .all(|one| one.log.trust == Trust::Incomplete && faulty.log.covers(one.log));
+                .all(|candidate| candidate.log.trust == Trust::Incomplete && faulty.log.covers(candidate.log));
         let applies = intact.len() >= 2
             && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()
-            && self.active().all(|one| one.log.high_watermark == Offset::ZERO)
+            && self.active().all(|candidate| candidate.log.high_watermark == Offset::ZERO)
             && (are_empty || (are_copies && !self.is_trusted(&faulty)));
         intact
             .into_iter()
-            .filter(|one| applies && self.partition.elr.contains(&one.node))
-            .min_by_key(|one| Reverse(one.log.end))
+            .filter(|candidate| applies && self.partition.elr.contains(&candidate.node))
+            .min_by_key(|candidate| Reverse(candidate.log.end))
     }
 
     /// The longest log that covers the trusted `base`, in case `base` was silently truncated.
     fn longest_covering(&self, base: Candidate<'a>) -> Candidate<'a> {
         let covering = || {
             self.active()
-                .filter(|one| one.log.covers(base.log) && one.log.corrupt <= base.log.corrupt)
+                .filter(|candidate| candidate.log.covers(base.log) && candidate.log.corrupt <= base.log.corrupt)
                 // An emptied log has no epoch to compare, so any longer one seems to cover it.
-                .filter(|one| {
+                .filter(|candidate| {
                     !base.log.epochs.is_empty()
-                        || one.log.start >= base.log.end
-                        || self.is_trusted(one)
+                        || candidate.log.start >= base.log.end
+                        || self.is_trusted(candidate)
                 })
         };
-        let is_sound = |one: &Candidate<'_>| one.log.trust != Trust::Incomplete;
-        let is_alone = covering().filter(is_sound).count() < 2;
+        let has_no_known_loss = |candidate: &Candidate<'_>| candidate.log.trust != Trust::Incomplete;
+        let is_alone = covering().filter(has_no_known_loss).count() < 2;
         // A leader imposes its log start on the followers.
         let fits =
-            |one: &Candidate<'_>| is_sound(one) || (is_alone && one.log.start <= base.log.start);
+            |candidate: &Candidate<'_>| has_no_known_loss(candidate) || (is_alone && candidate.log.start <= base.log.start);
         let longest = most_complete(covering().filter(fits));
         longest.filter(|_| !Mutant::LongerLogIgnored.is_active()).unwrap_or(base)
     }
 
     /// Elects the longest log that covers `base`, after a wait that depends on the reports which
     /// confirm it.
-    fn extend(&self, base: Candidate<'a>) -> Choice {
+    fn choose_covering(&self, base: Candidate<'a>) -> Choice {
         let leader = self.longest_covering(base);
         let elr = self.confirming_members();
         let compared =
-            || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
-        let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
+            || self.reported.iter().filter(|candidate| candidate.active || leader.log.covers(candidate.log));
+        let from_elr = compared().filter(|candidate| elr.contains(&candidate.node)).count();
         let needed = if Mutant::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
         let confirmed = from_elr >= needed && compared().count() >= 2;
-        let is_sole = self.active().filter(|one| elr.contains(&one.node)).count() < 2
+        let is_sole_elr_member = self.active().filter(|candidate| elr.contains(&candidate.node)).count() < 2
             && self.absent().any(|id| elr.contains(&id))
             && !Mutant::SoleWitnessLeads.is_active();
         // A report can confirm the end of a log, but only its replica can repair a corrupt range.
         let is_corrupt = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
-        let is_vouched =
-            self.is_vouched_for(leader) && !(is_sole && self.policy.insists_on_elr_member);
+        let is_proven =
+            self.is_proven_by_clean_stop(leader) && !(is_sole_elr_member && self.policy.insists_on_elr_member);
         let (wait, risk) = match self.absent().next() {
             None => (Wait::None, None),
-            Some(_) if is_sole && is_corrupt => (Wait::ForOperator, Some(Risk::Unconfirmed)),
-            Some(_) if confirmed || is_vouched => (Wait::ForAll, None),
-            Some(_) if is_sole => (Wait::ForElrMember, Some(Risk::Unconfirmed)),
+            Some(_) if is_sole_elr_member && is_corrupt => (Wait::ForOperator, Some(Risk::Unconfirmed)),
+            Some(_) if confirmed || is_proven => (Wait::ForAll, None),
+            Some(_) if is_sole_elr_member => (Wait::ForElrMember, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
         let (wait, risk) = match self.expected().next() {
             None => (wait, risk),
-            Some(_) if !confirmed && !is_vouched => {
+            Some(_) if !confirmed && !is_proven => {
                 (wait.max(Wait::ForSecond), Some(Risk::Unconfirmed))
             }
             Some(_) if is_corrupt => (wait.max(Wait::ForSecond), risk),
@@ -261,27 +264,27 @@ impl<'a> Ballot<'a> {
     ///
     /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after one
     /// has left. It does not if that stop leaves it with a minority of the replicas. With a minimum
-    /// of one, the ELR left together with it, or was retained.
-    fn is_vouched_for(&self, leader: Candidate<'_>) -> bool {
+    /// of one, the ELR members left the ISR together with the leader, or were retained.
+    fn is_proven_by_clean_stop(&self, leader: Candidate<'_>) -> bool {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
-        let none_went_on = self.policy.insync_min == 1
+        let no_later_acks = self.policy.insync_min == 1
             || 2 * self.active().count() > replicas.len()
             || Mutant::StopVouchesAlone.is_active();
-        self.active().any(|one| {
-            one.log.trust == Trust::Stopped
-                && one.log.corrupt == 0
-                && elr.contains(&one.node)
-                && self.is_trusted(&one)
-                && leader.log.covers(one.log)
-                && (none_went_on || *leader_last_known == Some(one.node))
+        self.active().any(|candidate| {
+            candidate.log.trust == Trust::Stopped
+                && candidate.log.corrupt == 0
+                && elr.contains(&candidate.node)
+                && self.is_trusted(&candidate)
+                && leader.log.covers(candidate.log)
+                && (no_later_acks || *leader_last_known == Some(candidate.node))
         })
     }
 
     /// Elects the replica that loses least, when no active one is known to be complete.
-    fn salvage(&self) -> Option<Choice> {
+    fn choose_least_lossy(&self) -> Option<Choice> {
         let leader = most_complete(self.active())?;
         let ruled_out =
-            |id: &NodeId| self.reported.iter().any(|one| one.node == *id && !self.is_trusted(one));
+            |id: &NodeId| self.reported.iter().any(|candidate| candidate.node == *id && !self.is_trusted(candidate));
         let wait = if !self.eligible().iter().all(ruled_out) {
             Wait::ForOperator
         } else if self.absent().next().is_none() {
@@ -313,10 +316,10 @@ fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<
     let all: Vec<_> = candidates.collect();
     // A log that retention has emptied has no epoch, yet it extends an older copy.
     let extended =
-        |log: &LogReport| all.iter().any(|one| one.log.end > log.end && one.log.covers(log));
-    all.iter().copied().filter(|one| !extended(one.log)).min_by_key(|one| {
-        let log = one.log;
+        |log: &LogReport| all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log));
+    all.iter().copied().filter(|candidate| !extended(candidate.log)).min_by_key(|candidate| {
+        let log = candidate.log;
         let incomplete = log.trust == Trust::Incomplete;
-        (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, one.draining)
+        (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, candidate.draining)
     })
 }

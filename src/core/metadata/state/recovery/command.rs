@@ -40,7 +40,7 @@ pub(super) struct Recovered {
 impl ElectRecovered {
     /// How many of the elections may lose records.
     pub(crate) fn risky_count(&self) -> usize {
-        self.elections.iter().filter(|one| one.risk.is_some()).count()
+        self.elections.iter().filter(|election| election.risk.is_some()).count()
     }
 }
 
@@ -50,7 +50,7 @@ pub fn elect(state: &mut State, command: ElectRecovered, delta: &mut Delta) -> V
     if !statuses.need_reports {
         return Vec::new();
     }
-    let elect = |one| elect_one(state, &statuses, one, command.at, delta);
+    let elect = |election| elect_one(state, &statuses, election, command.at, delta);
     command.elections.into_iter().filter_map(elect).collect()
 }
 

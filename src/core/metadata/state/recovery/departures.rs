@@ -13,7 +13,7 @@ use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Peer {
+enum PeerStatus {
     Running,
     Failed,
     /// The peer has announced that it stops in this broker epoch. The metadata may still show it in
@@ -24,7 +24,7 @@ enum Peer {
     Away,
 }
 
-impl Peer {
+impl PeerStatus {
     /// The peer's next status. `is_in_sync` says whether it is in an ISR together with this node.
     fn after(self, broker: &Broker, is_in_sync: bool) -> Self {
         match self {
@@ -40,45 +40,45 @@ impl Peer {
 
 /// One entry for each node that has shared a partition with this one, or has announced its stop.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub struct Departures(BTreeMap<NodeId, Peer>);
+pub struct Departures(BTreeMap<NodeId, PeerStatus>);
 
 impl Departures {
     /// Records a peer's announcement of its controlled shutdown.
     pub fn note_stop(&mut self, node: NodeId, epoch: BrokerEpoch) {
         if !Mutant::AnnouncedStopIgnored.is_active() {
-            self.0.insert(node, Peer::Stopping(epoch));
+            self.0.insert(node, PeerStatus::Stopping(epoch));
         }
     }
 
     /// The peers that have not failed, which a clean stop passes on to [`Self::resume`].
     pub fn not_failed(&self) -> Vec<NodeId> {
-        self.0.iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
+        self.0.iter().filter(|(_, peer)| **peer != PeerStatus::Failed).map(|(id, _)| *id).collect()
     }
 
     /// Restores the peers after a clean stop, during which any of them may have stopped too.
     pub fn resume(&mut self, not_failed: Vec<NodeId>) {
-        self.0.extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
+        self.0.extend(not_failed.into_iter().map(|id| (id, PeerStatus::Away)));
     }
 
-    /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, must
+    /// Takes note of a partition's other replicas. Returns whether `local_node`, if it leads, must
     /// restrict its acknowledgements to committed records.
     pub fn review(
         &mut self,
         state: &State,
-        own: NodeId,
+        local_node: NodeId,
         topic: &Topic,
         index: PartitionIndex,
     ) -> bool {
         let Some(partition) = topic.partition(index) else { return false };
         let peers = &mut self.0;
         let isr = &partition.isr;
-        let others = partition.replicas.iter().filter(|id| **id != own);
+        let others = partition.replicas.iter().filter(|id| **id != local_node);
         for broker in others.filter_map(|id| state.broker(*id)) {
-            let peer = peers.entry(broker.id).or_insert(Peer::Running);
-            *peer = peer.after(broker, isr.contains(&own) && isr.contains(&broker.id));
+            let peer = peers.entry(broker.id).or_insert(PeerStatus::Running);
+            *peer = peer.after(broker, isr.contains(&local_node) && isr.contains(&broker.id));
         }
-        let is_stopping = |id: &NodeId| matches!(peers.get(id), Some(Peer::Stopping(_)));
-        let has_left = |id| is_stopping(&id) || peers.get(&id) == Some(&Peer::Away);
+        let is_stopping = |id: &NodeId| matches!(peers.get(id), Some(PeerStatus::Stopping(_)));
+        let has_left = |id| is_stopping(&id) || peers.get(&id) == Some(&PeerStatus::Away);
         isr.iter().any(is_stopping) || state.is_left_in_minority_by(topic.id, index, has_left)
     }
 }

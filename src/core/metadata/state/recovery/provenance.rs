@@ -9,7 +9,7 @@ use purlin_base::types::mutant::Mutant;
 /// for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Provenance {
-    known: Option<Trust>,
+    established_trust: Option<Trust>,
     /// Whether the log's tail was discarded at start-up, and the replica has not been in sync
     /// since.
     is_suspect: bool,
@@ -18,7 +18,7 @@ pub struct Provenance {
 impl Provenance {
     /// What the replica's reports claim.
     pub fn trust(self) -> Trust {
-        self.known.unwrap_or(if self.is_suspect { Trust::Suspect } else { Trust::Restarted })
+        self.established_trust.unwrap_or(if self.is_suspect { Trust::Suspect } else { Trust::Restarted })
     }
 
     /// Whether the node has to remember a discarded tail for its next start.
@@ -26,8 +26,8 @@ impl Provenance {
         self.is_suspect
     }
 
-    /// Whether a clean stop vouches for the replica. If it did for every replica, a restart would
-    /// turn any old copy into a trusted one.
+    /// Whether a clean stop would prove that the replica is complete. If it did for every replica,
+    /// a restart would turn any old copy into a trusted one.
     pub fn can_vouch(self) -> bool {
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
             || Mutant::AnyStopTrusted.is_active()
@@ -35,7 +35,7 @@ impl Provenance {
 
     /// Records that the replica lacks records that were durable.
     pub fn note_loss(&mut self) {
-        self.known = Some(Trust::Incomplete);
+        self.established_trust = Some(Trust::Incomplete);
     }
 
     /// Records that log recovery has discarded a tail.
@@ -47,13 +47,13 @@ impl Provenance {
     /// counts.
     pub fn note_clean_stop(&mut self) {
         if self.trust() == Trust::Restarted {
-            self.known = Some(Trust::Stopped);
+            self.established_trust = Some(Trust::Stopped);
         }
     }
 
     /// Records that the metadata lists the replica in the ISR. A registration removes a node from
     /// every ISR, so this process itself has caught up or was elected.
     pub fn note_in_sync(&mut self) {
-        *self = Self { known: Some(Trust::Continuous), is_suspect: false };
+        *self = Self { established_trust: Some(Trust::Continuous), is_suspect: false };
     }
 }

@@ -4,7 +4,7 @@
 
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// How many of a log's newest leader epochs a report carries.
@@ -15,7 +15,7 @@ const REPORTED_EPOCHS_MAX: usize = 16;
 pub struct LogReports {
     pub node_id: NodeId,
     pub broker_epoch: BrokerEpoch,
-    pub logs: Vec<((TopicId, PartitionIndex), LogReport)>,
+    pub logs: Vec<(PartitionId, LogReport)>,
 }
 
 /// What a node knows about the history of its own replica.
@@ -87,7 +87,8 @@ impl Inspection {
             end,
             high_watermark,
             epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
-            // As a leader it would report its lost tail, even if that was never committed.
+            // A lost tail lowers the replica's rank, because as a leader it would report that loss
+            // even if the tail was never committed.
             corrupt: self.holes + u64::from(lost_tail && !Mutant::LostTailOutranks.is_active()),
             trust: if incomplete && trust != Trust::Continuous { Trust::Incomplete } else { trust },
         })

@@ -104,9 +104,9 @@ impl State {
         index: PartitionIndex,
         mut new: RiskyElection,
     ) {
-        let lasts = !self.old_rules().has(OldRule::WitnessesIgnored);
+        let merges_risks = !self.old_rules().has(OldRule::WitnessesIgnored);
         let Some(topic) = self.topics.get_mut(topic) else { return };
-        if lasts {
+        if merges_risks {
             new.at = new.at.max(TimestampMs(1));
             if let Some(earlier) = topic.open_risk(index) {
                 new.risk = new.risk.max(earlier.risk);

@@ -15,14 +15,10 @@ use crate::limits::recovery::{
 };
 use crate::state::configs::ConfigResource;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{
-    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
-};
+use purlin_base::types::{BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionId, PartitionIndex, TimestampMs};
 use purlin_settings::Only;
 use purlin_settings::broker::ELECTION_WAIT_MS;
 use std::collections::BTreeMap;
-
-type PartitionId = (TopicId, PartitionIndex);
 
 /// The recovery elections in progress. Holds at most one report per replica.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -49,13 +45,13 @@ impl Recovery {
             return;
         }
         for (partition_id, log) in logs {
-            let planted = Mutant::OutdatedReportCounts.is_active().then_some(partition_id);
-            let current = planted.and_then(|partition_id| {
-                state.topic_by_id(partition_id.0)?.partition(partition_id.1)
+            let mutant_partition = Mutant::OutdatedReportCounts.is_active().then_some(partition_id);
+            let current = mutant_partition.and_then(|partition_id| {
+                state.topic_by_id(partition_id.topic_id)?.partition(partition_id.partition)
             });
             let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
-            let found = leaderless(state, partition_id, leader_epoch);
-            if !found.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
+            let awaiting_leader = leaderless(state, partition_id, leader_epoch);
+            if !awaiting_leader.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
                 continue;
             }
             let fresh = || Round { leader_epoch, since_ms: now_ms, reports: BTreeMap::new() };
@@ -140,13 +136,13 @@ impl Recovery {
             let candidates = round.candidates(state, &statuses, partition);
             let insync_min = state.insync_replicas_min(&topic.name, partition);
             let policy = Policy { insync_min, insists_on_elr_member };
-            let commit = topic.binding_commit(partition_id.1);
-            let committed = topic.bounds(partition_id.1).committed();
+            let commit = topic.binding_commit(partition_id.partition);
+            let committed = topic.bounds(partition_id.partition).committed();
             let choice = choose(partition, commit, committed, policy, &statuses, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
-            is_due(topic, partition_id.1, round, &choice).then_some(Recovered {
-                topic_id: partition_id.0,
-                partition: partition_id.1,
+            is_due(topic, partition_id.partition, round, &choice).then_some(Recovered {
+                topic_id: partition_id.topic_id,
+                partition: partition_id.partition,
                 partition_epoch: partition.partition_epoch,
                 leader: choice.leader,
                 broker_epoch: *broker_epoch,
@@ -188,7 +184,7 @@ fn leaderless(
     partition_id: PartitionId,
     epoch: LeaderEpoch,
 ) -> Option<(&Topic, &Partition)> {
-    let topic = state.topic_by_id(partition_id.0)?;
-    let partition = topic.partition(partition_id.1)?;
+    let topic = state.topic_by_id(partition_id.topic_id)?;
+    let partition = topic.partition(partition_id.partition)?;
     (partition.leader.is_none() && partition.leader_epoch == epoch).then_some((topic, partition))
 }
