@@ -57,10 +57,10 @@ impl Transfer {
     pub(super) fn of(
         topic_id: TopicId,
         partition: PartitionIndex,
-        now: &Partition,
+        current: &Partition,
         successor: NodeId,
     ) -> Option<Self> {
-        let leader = now.leader.filter(|leader| *leader != successor)?;
-        Some(Self { leader, topic_id, partition, leader_epoch: now.leader_epoch, successor })
+        let leader = current.leader.filter(|leader| *leader != successor)?;
+        Some(Self { leader, topic_id, partition, leader_epoch: current.leader_epoch, successor })
     }
 }

@@ -3,12 +3,12 @@
 use super::Transfer;
 use crate::state::election::Election;
 use crate::state::{Partition, Refusal, RefusalKind};
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 
 impl Election<'_> {
     /// The election of one partition, which an approved transfer may name.
     pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
-        Self { partition_id: Some((topic_id, partition)), ..*self }
+        Self { partition_id: Some(PartitionId::new(topic_id, partition)), ..*self }
     }
 
     /// The replica that must lead after this change, whatever the other rules prefer.
@@ -22,10 +22,10 @@ impl Election<'_> {
         if let Some(chosen) = partition.leader.filter(|id| self.is_approved(before, *id)) {
             return Some(chosen);
         }
-        let mut free = partition.clone();
-        self.settle_under(None, &mut free, before, excluded);
+        let mut unconstrained = partition.clone();
+        self.settle_with_leader(None, &mut unconstrained, before, excluded);
         let is_allowed = |id| id == incumbent || self.is_approved(before, id);
-        (!free.leader.is_some_and(is_allowed)).then_some(incumbent)
+        (!unconstrained.leader.is_some_and(is_allowed)).then_some(incumbent)
     }
 
     /// Refuses an item of a command that needs `successor` to lead, if the leader must stay.
@@ -55,7 +55,7 @@ impl Election<'_> {
 
     fn is_approved(&self, before: &Partition, successor: NodeId) -> bool {
         let transfer =
-            self.partition_id.and_then(|(id, at)| Transfer::of(id, at, before, successor));
+            self.partition_id.and_then(|id| Transfer::of(id.topic_id, id.partition, before, successor));
         let approved_transfers = self.statuses.approved_transfers.as_ref();
         approved_transfers
             .zip(transfer)

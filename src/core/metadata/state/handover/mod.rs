@@ -29,18 +29,18 @@ use purlin_base::types::NodeId;
 /// The leaderships that pass from a running node to another between two states.
 #[must_use]
 pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> {
-    let mut found = Vec::new();
+    let mut transfers = Vec::new();
     for (id, change) in &delta.topics {
         let TopicChange::Changed(changed) = change else { continue };
         let Some((old, new)) = before.topic_by_id(*id).zip(after.topic_by_id(*id)) else {
             continue;
         };
-        found.extend(changed.iter().filter_map(|index| {
+        transfers.extend(changed.iter().filter_map(|index| {
             Transfer::of(*id, *index, old.partition(*index)?, new.partition(*index)?.leader?)
         }));
     }
-    found.retain(|transfer| after.broker(transfer.leader).is_some_and(|broker| !broker.fenced));
-    found
+    transfers.retain(|transfer| after.broker(transfer.leader).is_some_and(|broker| !broker.fenced));
+    transfers
 }
 
 /// The transfers that a change would make if every successor were ready.
@@ -72,20 +72,20 @@ impl PlannedChange {
         let statuses = BrokerStatuses::of(state);
         let mut moves = Vec::new();
         for topic in state.topics() {
-            for (index, now) in topic.partitions() {
+            for (index, current) in topic.partitions() {
                 let is_avoided = |id: NodeId| statuses.get(id).draining;
-                if !now.leader.is_some_and(|id| is_avoided(id) || now.removing.contains(&id)) {
+                if !current.leader.is_some_and(|id| is_avoided(id) || current.removing.contains(&id)) {
                     continue;
                 }
-                let mut next = now.clone();
+                let mut next = current.clone();
                 let config = sweep::shared_config(state, &topic.name);
-                sweep::election(&config, &statuses).settle(&mut next, now, &[]);
-                let Some(best) = next.leader.filter(|_| next.leader != now.leader) else {
+                sweep::election(&config, &statuses).settle(&mut next, current, &[]);
+                let Some(best) = next.leader.filter(|_| next.leader != current.leader) else {
                     continue;
                 };
                 next.isr.retain(|id| is_avoided(*id) == is_avoided(best));
                 let successor = next.isr.get(attempt % next.isr.len().max(1));
-                moves.extend(successor.map(|id| LeaderMove::new(topic.id, index, now, *id)));
+                moves.extend(successor.map(|id| LeaderMove::new(topic.id, index, current, *id)));
             }
         }
         // Slow partitions at the front must not keep the others out of every entry.
@@ -101,9 +101,9 @@ impl PlannedChange {
     pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
         let moves = transfers.iter().filter_map(|transfer| {
             let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
-            let now = state.topic_by_id(topic_id)?.partition(partition)?;
-            (now.leader_epoch == leader_epoch)
-                .then(|| LeaderMove::new(topic_id, partition, now, successor))
+            let current = state.topic_by_id(topic_id)?.partition(partition)?;
+            (current.leader_epoch == leader_epoch)
+                .then(|| LeaderMove::new(topic_id, partition, current, successor))
         });
         (Self(Extension::MoveLeaders(moves.collect()).into()), transfers.iter().copied().collect())
     }

@@ -1,4 +1,5 @@
-//! The calls to leaders that precede one planned change. It is pure, and takes time as an input.
+//! The state machine for the calls to leaders that precede one planned change. It is pure, and
+//! takes time as an input.
 //!
 //! ```text
 //! Approaching ──close──▶ Draining ──drained──▶ Drained (the transfer is approved)
@@ -16,14 +17,14 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// How long successors may take to come close. A leader that responds decides a little sooner.
+/// How long successors may take to nearly catch up. A leader that responds decides a little sooner.
 pub const APPROACH_MS: u64 = 1_500;
 /// How long a close successor may take to reach the seal.
 pub const DRAIN_MS: u64 = 2_000;
 /// How long a forced transfer waits, unless the caller has more time and the leader responds.
 pub const FORCED_MS: u64 = 6_000;
 /// How long a leader's response stays valid. Its seal lasts at least twice as long.
-pub const EVIDENCE_MS: u64 = 10_000;
+pub const RESPONSE_VALID_MS: u64 = 10_000;
 
 /// The request that a leader gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,7 +33,8 @@ pub enum HandoverRequest {
     Approach,
     /// The leader seals its log, and reports whether the successor has reached the seal.
     Drain,
-    /// As `Drain`, from a successor that stops in this broker epoch. The seal ends when it is back.
+    /// As `Drain`, but sent by a successor that is stopping in this broker epoch, so that it has
+    /// the last records. The seal ends when that node is back.
     Collect(BrokerEpoch),
 }
 
@@ -67,6 +69,7 @@ pub enum Next {
     Write(ApprovedTransfers),
 }
 
+/// The progress of one transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Stage {
     Approaching,
@@ -79,6 +82,7 @@ enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Preparation {
     forced_ms_max: u64,
+    /// Whether a stopping node prepares the transfers, as the successor of all of them.
     is_collecting: bool,
     began_ms: Option<u64>,
     /// When leaders were first asked to seal.
@@ -154,7 +158,7 @@ impl Preparation {
             return Next::Query(calls);
         }
         let is_approved = |transfer: &&Transfer| match self.stages.get(*transfer) {
-            Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,
+            Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < RESPONSE_VALID_MS,
             _ => Mutant::TimeoutMovesLeader.is_active(),
         };
         Next::Write(due.optional.iter().filter(is_approved).copied().collect())
@@ -194,7 +198,7 @@ fn leader_calls<'a>(
 ) -> Vec<LeaderCall> {
     let mut transfers: Vec<Transfer> = transfers.copied().collect();
     transfers.sort_dyn();
-    let by_leader = transfers.chunk_by(|one, other| one.leader == other.leader);
+    let by_leader = transfers.chunk_by(|left, right| left.leader == right.leader);
     let batches = by_leader.flat_map(|of_leader| of_leader.chunks(BATCH_PARTITIONS_MAX));
     let leader_call = |batch: &[Transfer]| {
         Some(LeaderCall { leader: batch.first()?.leader, request, transfers: batch.to_vec() })

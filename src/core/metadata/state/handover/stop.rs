@@ -5,17 +5,18 @@
 //! ```
 //!
 //! A stop is not optional. Each partition therefore waits for a follower for as long as the stop
-//! allows, and then goes to the furthest one.
+//! allows, and then goes to the follower with the longest log. *Saving* is the last upload to the
+//! bucket. In the last step, the node *collects* (fetches) the newest records of other leaders.
 
 use super::super::{Partition, State};
 use super::{Transfer, preparation};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// After this long, the partitions that one follower has in full no longer wait for the others.
-pub const PASS_AFTER_MS: u64 = 250;
+pub const TRANSFER_AFTER_MS: u64 = 250;
 /// How long the controller may take to move leaders, or to show that the node has left.
 const COMMIT_MS: u64 = 2_000;
 /// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It
@@ -51,12 +52,12 @@ impl Backlog {
     }
 
     /// The transfer to the furthest follower that may lead, and how many offsets that one lacks.
-    fn furthest(&self, state: &State, now: &Partition) -> Option<(Transfer, i64)> {
-        let (_, missing) = self.missing.as_ref().filter(|(epoch, _)| *epoch == now.leader_epoch)?;
-        let able = now.isr.iter().filter(|id| state.is_active(**id));
-        let able = able.filter_map(|id| missing.iter().find(|(follower, _)| follower == id));
-        let (successor, count) = able.min_by_key(|(id, count)| (*count, state.is_avoided(*id)))?;
-        Some((Transfer::of(self.topic_id, self.partition, now, *successor)?, *count))
+    fn best_transfer(&self, state: &State, current: &Partition) -> Option<(Transfer, i64)> {
+        let (_, missing) = self.missing.as_ref().filter(|(epoch, _)| *epoch == current.leader_epoch)?;
+        let candidates = current.isr.iter().filter(|id| state.is_active(**id));
+        let candidates = candidates.filter_map(|id| missing.iter().find(|(follower, _)| follower == id));
+        let (successor, count) = candidates.min_by_key(|(id, count)| (*count, state.is_avoided(*id)))?;
+        Some((Transfer::of(self.topic_id, self.partition, current, *successor)?, *count))
     }
 }
 
@@ -80,9 +81,9 @@ pub struct StopFacts<'a> {
 /// What the node does next.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum StopStep {
-    /// Look again in a moment.
+    /// Call again after a short pause.
     Wait,
-    /// Have the controller make these transfers, for which the node vouches.
+    /// Ask the controller to make these transfers, whose successors this node has chosen.
     PassOn(Vec<Transfer>),
     /// Begin the last upload.
     Save,
@@ -108,8 +109,9 @@ pub struct Collection {
 enum Stage {
     /// The followers catch up.
     Draining,
-    /// The leaderships move ahead of the upload, which needs whole ISRs for its restore point.
+    /// The leaderships move ahead of the upload, which needs full ISRs for its restore point.
     Moving,
+    /// The node makes its last upload to the bucket.
     Saving,
     /// The controller takes the node out of its ISRs, and moves what it still leads.
     RequestingStop,
@@ -121,7 +123,7 @@ enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StopSequence {
     node: NodeId,
-    /// When the time for followers is over.
+    /// When the node stops waiting for followers.
     deadline_ms: u64,
     request_ms_max: u64,
     stage: Stage,
@@ -133,7 +135,7 @@ pub struct StopSequence {
     progress_ms: Option<u64>,
     /// The epoch in which each partition was passed on. One that comes back from another stopping
     /// node stays, or the two would pass it back and forth.
-    passed: BTreeMap<(TopicId, PartitionIndex), LeaderEpoch>,
+    transferred_in_epoch: BTreeMap<PartitionId, LeaderEpoch>,
 }
 
 impl StopSequence {
@@ -143,14 +145,14 @@ impl StopSequence {
         let is_cut_short = Mutant::StopCutShort.is_active();
         Self {
             node,
-            deadline_ms: now_ms + if is_cut_short { PASS_AFTER_MS } else { drain_ms_max },
+            deadline_ms: now_ms + if is_cut_short { TRANSFER_AFTER_MS } else { drain_ms_max },
             request_ms_max,
             stage: Stage::Draining,
             since_ms: now_ms,
             without_quorum_ms: None,
             missing: 0,
             progress_ms: None,
-            passed: BTreeMap::new(),
+            transferred_in_epoch: BTreeMap::new(),
         }
     }
 
@@ -195,7 +197,7 @@ impl StopSequence {
 
     /// Returns `None` once there is nothing more to wait for.
     fn drain(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
-        let pending = || self.led(facts).filter(|(backlog, _)| !backlog.is_drained());
+        let pending = || self.led_partitions(facts).filter(|(backlog, _)| !backlog.is_drained());
         pending().next()?;
         let missing: i64 = pending().map(|(backlog, _)| backlog.offsets()).sum();
         if missing < std::mem::replace(&mut self.missing, missing) {
@@ -203,13 +205,13 @@ impl StopSequence {
         }
         self.without_quorum_ms =
             (!facts.has_quorum).then(|| self.without_quorum_ms.unwrap_or(now_ms));
-        let is_over = |since_ms: u64, span_ms: u64| now_ms >= since_ms + span_ms;
-        let is_abandoned = self.without_quorum_ms.is_some_and(|at| is_over(at, WITHOUT_QUORUM_MS))
-            && self.progress_ms.is_none_or(|at| is_over(at, PROGRESS_MS));
-        if is_abandoned || is_over(self.deadline_ms, COMMIT_MS) {
+        let has_elapsed = |since_ms: u64, span_ms: u64| now_ms >= since_ms + span_ms;
+        let is_abandoned = self.without_quorum_ms.is_some_and(|at| has_elapsed(at, WITHOUT_QUORUM_MS))
+            && self.progress_ms.is_none_or(|at| has_elapsed(at, PROGRESS_MS));
+        if is_abandoned || has_elapsed(self.deadline_ms, COMMIT_MS) {
             return None;
         }
-        if !is_over(self.since_ms, PASS_AFTER_MS) {
+        if !has_elapsed(self.since_ms, TRANSFER_AFTER_MS) {
             return Some(StopStep::Wait);
         }
         let is_late = now_ms >= self.deadline_ms;
@@ -219,34 +221,34 @@ impl StopSequence {
         }
     }
 
-    /// The backlogs of the partitions that the metadata has this node lead.
-    fn led<'a>(
+    /// The backlogs of the partitions that this node leads according to the metadata.
+    fn led_partitions<'a>(
         &self,
         facts: &StopFacts<'a>,
     ) -> impl Iterator<Item = (&'a Backlog, &'a Partition)> + use<'a> {
         let node = self.node;
         let state = facts.state;
         facts.backlogs.iter().filter_map(move |backlog| {
-            let now = state.topic_by_id(backlog.topic_id)?.partition(backlog.partition)?;
-            (now.leader == Some(node)).then_some((backlog, now))
+            let current = state.topic_by_id(backlog.topic_id)?.partition(backlog.partition)?;
+            (current.leader == Some(node)).then_some((backlog, current))
         })
     }
 
     /// The transfers that lose nothing, or when it is late, those that lose the least.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
-        let can_pass = facts.has_quorum && facts.state.hands_over();
-        if !can_pass || Mutant::StopIgnoresFurthest.is_active() {
+        let can_transfer = facts.has_quorum && facts.state.hands_over();
+        if !can_transfer || Mutant::StopIgnoresFurthest.is_active() {
             return Vec::new();
         }
-        let furthest =
-            self.led(facts).filter_map(|(backlog, now)| backlog.furthest(facts.state, now));
+        let best_transfer =
+            self.led_partitions(facts).filter_map(|(backlog, current)| backlog.best_transfer(facts.state, current));
         let mut is_due = |transfer: &Transfer, missing: i64| {
-            let first = self.passed.entry((transfer.topic_id, transfer.partition));
+            let first = self.transferred_in_epoch.entry(PartitionId::new(transfer.topic_id, transfer.partition));
             is_late
                 || (missing == 0
                     && *first.or_insert(transfer.leader_epoch) == transfer.leader_epoch)
         };
-        let due = furthest.filter(|(transfer, missing)| is_due(transfer, *missing));
+        let due = best_transfer.filter(|(transfer, missing)| is_due(transfer, *missing));
         due.map(|(transfer, _)| transfer).take(BATCH_PARTITIONS_MAX).collect()
     }
 
@@ -277,8 +279,8 @@ impl StopSequence {
 pub fn towards(state: &State, node: NodeId) -> Vec<Transfer> {
     let all = state.topics().flat_map(|topic| {
         let eligible = (topic.partitions())
-            .filter(move |(_, now)| now.isr.contains(&node) || now.elr.contains(&node));
-        eligible.filter_map(move |(index, now)| Transfer::of(topic.id, index, now, node))
+            .filter(move |(_, current)| current.isr.contains(&node) || current.elr.contains(&node));
+        eligible.filter_map(move |(index, current)| Transfer::of(topic.id, index, current, node))
     });
     all.collect()
 }
