@@ -3,7 +3,7 @@
 
 use super::truncation::truncated;
 use super::{
-    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, PartitionId, Phase, Settings,
+    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings,
 };
 use crate::state::configs::named::{self, NamedUpdate};
 use crate::state::migration::OldRule;
@@ -12,7 +12,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::bounds::{EPOCH_GAP, Rewind};
 use purlin_base::types::restore::stand_in_id;
 use purlin_base::types::tier::Pointer;
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_security::access;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,7 @@ use std::sync::Arc;
 /// The most links of deleted topics that are kept.
 const DELETED_LINKS_MAX: usize = 10_000;
 
+/// A command for the mirror of this name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub mirror: String,
@@ -46,43 +47,55 @@ pub struct Return {
     pub ends: Vec<Offset>,
 }
 
+/// What a command does to its mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
+    /// Creates the mirror, and turns these existing topics into its copies.
     Create(Box<Mirror>, Vec<Return>),
     Configure(Settings),
     Pause,
-    /// Also lets stopped partitions check their source again.
+    /// Resumes the mirror, and lets stopped partitions check their source again.
     Resume,
-    /// Needs every topic to be open.
+    /// Deletes the mirror, if every one of its topics is open.
     Delete,
-    /// Precedes the creation of these topics, or updates their links.
+    /// Links these topics to the source before they are created, or updates their links.
     Link(Vec<Origin>, TimestampMs),
+    /// Copies changes of ACLs, users and memberships from the source.
     Access(Vec<access::Change>),
+    /// Records whether the mirror keeps the schema registry in import mode.
     HoldRegistry(bool),
+    /// Stores the progress that leaders report, each in its leader epoch.
     Checkpoint(Vec<(PartitionId, LeaderEpoch, Checkpoint)>),
+    /// Truncates the partition, so that it is copied again from the start.
     CopyAfresh(PartitionId, LeaderEpoch),
+    /// Ends the `Returning` phase of these topics, so that copying starts.
     Returned(Vec<TopicId>),
     /// Starts the promotion of these topics. Here and below, `None` stands for all topics.
     Promote(Option<Vec<TopicId>>),
+    /// Abandons the promotion for this reason.
     Refuse(String),
+    /// Completes the promotion of these topics.
     Promoted {
         topics: Vec<TopicId>,
         is_all: bool,
         is_source_fenced: bool,
     },
+    /// Ends the copying of these topics without waiting for the source.
     Failover(Option<Vec<TopicId>>),
+    /// Records the offset at which the copy of each partition ends.
     Fork(Vec<(PartitionId, LeaderEpoch, Fork)>),
+    /// Lets clients write to these topics.
     Open(Vec<TopicId>),
-    /// On a source: the topics move to this cluster, or stay after all.
+    /// On a source: the topics move to this cluster, or with `None` stay after all.
     Move(Vec<TopicId>, Option<String>),
     /// The source of these promoted topics has got more records.
     Overrun(Vec<TopicId>),
     /// A group, the change of its configs, and which values are copied ones afterwards.
     GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
-    /// As `Create`, also below log starts and within tiers, for which it has shortened manifests.
-    /// It applies to all topics or to none.
+    /// As `Create`, but it can also truncate below a log start or within a remote tier, for which
+    /// it carries shortened manifests. It applies to all topics or to none.
     FailBack(Box<Mirror>, Vec<Return>, BTreeMap<PartitionId, Pointer>),
-    /// What a failover decides for the sources of these topics.
+    /// Records whether a failover fences the sources of these topics.
     OrderFences(Vec<TopicId>, Fence),
     /// A topic, the state that its fence must still be in, and the next one.
     AdvanceFences(Vec<(TopicId, Fence, Option<Fence>)>),
@@ -95,7 +108,7 @@ pub enum Step {
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
-    Edit { state, delta, name: &change.mirror }.step(change.step);
+    MirrorEditor { state, delta, name: &change.mirror }.step(change.step);
 }
 
 /// Fails every mirror over without a fence, and forgets how to reach its source.
@@ -113,13 +126,14 @@ pub(crate) fn disconnect(state: &mut State) {
     }
 }
 
-struct Edit<'a> {
+/// Applies one command to the mirror `name`.
+struct MirrorEditor<'a> {
     state: &'a mut State,
     delta: &'a mut Delta,
     name: &'a str,
 }
 
-impl Edit<'_> {
+impl MirrorEditor<'_> {
     fn step(&mut self, step: Step) -> Option<()> {
         use Phase::{Copying, Ending, Open, Promoting, Returning};
         match step {
@@ -144,46 +158,46 @@ impl Edit<'_> {
             Step::Checkpoint(rows) => {
                 for (partition_id, epoch, checkpoint) in rows {
                     if let Some(link) =
-                        self.led(partition_id, epoch).filter(|link| link.phase.copies())
+                        self.link_in_epoch(partition_id, epoch).filter(|link| link.phase.copies())
                     {
-                        link.checkpoints.insert(partition_id.1, checkpoint);
+                        link.checkpoints.insert(partition_id.partition, checkpoint);
                     }
                 }
             }
             Step::CopyAfresh(partition_id, epoch) => {
                 self.state
-                    .topic_by_id(partition_id.0)?
-                    .bounds(partition_id.1)
+                    .topic_by_id(partition_id.topic_id)?
+                    .bounds(partition_id.partition)
                     .pointer()
                     .is_none()
                     .then_some(())?;
-                self.led(partition_id, epoch)
+                self.link_in_epoch(partition_id, epoch)
                     .filter(|link| link.phase.copies())?
                     .checkpoints
-                    .remove(&partition_id.1);
+                    .remove(&partition_id.partition);
                 self.rewind(partition_id, Offset::ZERO);
             }
-            Step::Returned(topics) => drop(self.enter(Some(topics), &[Returning], Copying)),
+            Step::Returned(topics) => drop(self.change_phase(Some(topics), &[Returning], Copying)),
             Step::Promote(topics) => {
                 let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 mirror.refusal = None;
                 if topics.is_none() {
                     mirror.intake = Intake::Closing;
                 }
-                self.enter(topics, &[Copying], Promoting);
+                self.change_phase(topics, &[Copying], Promoting);
             }
             Step::Refuse(cause) => {
                 let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 (mirror.intake, mirror.refusal) = (Intake::Open, Some(cause));
-                self.enter(None, &[Promoting], Copying);
+                self.change_phase(None, &[Promoting], Copying);
             }
             Step::Promoted { topics, is_all, is_source_fenced } => {
                 let mirror = self.mirror()?;
                 if is_all && mirror.intake == Intake::Closing {
                     mirror.intake = Intake::Closed;
                 }
-                for id in self.enter(Some(topics), &[Promoting], Ending) {
-                    let link = self.own(id)?;
+                for id in self.change_phase(Some(topics), &[Promoting], Ending) {
+                    let link = self.link_mut(id)?;
                     (link.is_promoted, link.is_source_fenced) = (true, is_source_fenced);
                 }
             }
@@ -191,25 +205,25 @@ impl Edit<'_> {
                 if topics.is_none() {
                     self.mirror()?.intake = Intake::Closed;
                 }
-                self.enter(topics, &[Returning, Copying, Promoting], Ending);
+                self.change_phase(topics, &[Returning, Copying, Promoting], Ending);
             }
             Step::Fork(rows) => {
                 for (partition_id, epoch, fork) in rows {
                     let end = fork.offset;
                     if let Some(link) = self
-                        .led(partition_id, epoch)
-                        .filter(|link| link.phase == Ending && link.fork(partition_id.1).is_none())
+                        .link_in_epoch(partition_id, epoch)
+                        .filter(|link| link.phase == Ending && link.fork(partition_id.partition).is_none())
                     {
-                        link.forks.insert(partition_id.1, fork);
+                        link.forks.insert(partition_id.partition, fork);
                         // A later leader may have more than was committed.
                         self.rewind(partition_id, end);
                     }
                 }
             }
-            Step::Open(topics) => drop(self.enter(Some(topics), &[Ending], Open)),
+            Step::Open(topics) => drop(self.change_phase(Some(topics), &[Ending], Open)),
             Step::Overrun(topics) => {
                 for id in topics {
-                    self.own(id)?.is_overrun = true;
+                    self.link_mut(id)?.is_overrun = true;
                 }
             }
             Step::GroupConfigs(rows) => {
@@ -223,7 +237,7 @@ impl Edit<'_> {
             }
             Step::Move(topics, to) => {
                 for id in topics {
-                    self.move_away(id, to.clone());
+                    self.set_destination(id, to.clone());
                 }
             }
         }
@@ -234,7 +248,8 @@ impl Edit<'_> {
         self.state.mirrors.by_name.get_mut(self.name)
     }
 
-    fn own(&mut self, id: TopicId) -> Option<&mut Link> {
+    /// The topic's link, if it belongs to this mirror.
+    fn link_mut(&mut self, id: TopicId) -> Option<&mut Link> {
         self.state
             .mirrors
             .links
@@ -242,7 +257,7 @@ impl Edit<'_> {
             .filter(|link| link.mirror.as_deref() == Some(self.name))
     }
 
-    fn all(&self) -> Vec<TopicId> {
+    fn topic_ids(&self) -> Vec<TopicId> {
         self.state
             .mirrors
             .links()
@@ -256,24 +271,24 @@ impl Edit<'_> {
             .topic_by_id(id)
             .into_iter()
             .flat_map(Topic::partitions)
-            .map(|(index, _)| (id, index))
+            .map(|(index, _)| PartitionId::new(id, index))
             .collect()
     }
 
-    /// The link, unless the leader of `epoch` was deposed.
-    fn led(&mut self, (id, index): PartitionId, epoch: LeaderEpoch) -> Option<&mut Link> {
+    /// The topic's link, if the partition is still in leader epoch `epoch`.
+    fn link_in_epoch(&mut self, PartitionId { topic_id: id, partition: index }: PartitionId, epoch: LeaderEpoch) -> Option<&mut Link> {
         self.state
             .topic_by_id(id)?
             .partition(index)
             .filter(|partition| partition.leader_epoch == epoch)?;
-        self.own(id)
+        self.link_mut(id)
     }
 
-    /// Returns the topics that were in one of the phases `from`.
-    fn enter(&mut self, topics: Option<Vec<TopicId>>, from: &[Phase], to: Phase) -> Vec<TopicId> {
-        let mut topics = topics.unwrap_or_else(|| self.all());
+    /// Moves the topics that are in one of the phases `from` to the phase `to`, and returns them.
+    fn change_phase(&mut self, topics: Option<Vec<TopicId>>, from: &[Phase], to: Phase) -> Vec<TopicId> {
+        let mut topics = topics.unwrap_or_else(|| self.topic_ids());
         topics.retain(|id| {
-            self.own(*id)
+            self.link_mut(*id)
                 .filter(|link| from.contains(&link.phase))
                 .map(|link| link.phase = to)
                 .is_some()
@@ -281,15 +296,15 @@ impl Edit<'_> {
         for partition_id in topics.iter().flat_map(|id| self.partition_ids(*id)).collect::<Vec<_>>()
         {
             match to {
-                Phase::Ending => drop(self.next_epoch(partition_id)),
-                Phase::Open => self.delta.change_partitions(partition_id.0, [partition_id.1]),
+                Phase::Ending => drop(self.bump_leader_epoch(partition_id)),
+                Phase::Open => self.delta.change_partitions(partition_id.topic_id, [partition_id.partition]),
                 _ => {}
             }
         }
         topics
     }
 
-    fn next_epoch(&mut self, (id, index): PartitionId) -> Option<LeaderEpoch> {
+    fn bump_leader_epoch(&mut self, PartitionId { topic_id: id, partition: index }: PartitionId) -> Option<LeaderEpoch> {
         let (topic, mut partition) = sweep::by_id(self.state, id, index).ok()?;
         let epoch = partition
             .leader_epoch
@@ -301,23 +316,24 @@ impl Edit<'_> {
         Some(epoch)
     }
 
-    fn next_epochs(&mut self, id: TopicId) {
+    fn bump_leader_epochs(&mut self, id: TopicId) {
         for partition_id in self.partition_ids(id) {
-            self.next_epoch(partition_id);
+            self.bump_leader_epoch(partition_id);
         }
     }
 
+    /// Starts a new leader epoch in which the replicas truncate to `end`.
     fn rewind(&mut self, partition_id: PartitionId, end: Offset) -> Option<()> {
-        let leader_epoch = self.next_epoch(partition_id)?;
-        let name = self.state.topic_by_id(partition_id.0)?.name.clone();
+        let leader_epoch = self.bump_leader_epoch(partition_id)?;
+        let name = self.state.topic_by_id(partition_id.topic_id)?.name.clone();
         let topic = self.state.topics.get_mut(&name)?;
-        let mut bounds = topic.bounds(partition_id.1);
+        let mut bounds = topic.bounds(partition_id.partition);
         let end = end.max(bounds.log_start);
         (bounds.horizon, bounds.rewind) =
             (bounds.horizon.min(end), Some(Rewind { leader_epoch, end }));
         bounds.commit.take_if(|commit| commit.end > end);
         bounds.tombstones = bounds.tombstones.map(|offset| offset.min(end));
-        topic.bounds.insert_mut(partition_id.1, bounds);
+        topic.bounds.insert_mut(partition_id.partition, bounds);
         Some(())
     }
 
@@ -343,16 +359,16 @@ impl Edit<'_> {
         self.state.mirrors.by_name.insert_mut(self.name.to_owned(), mirror);
         for Return { origin, ends } in returns {
             let id = origin.local_id;
-            let is_sealed = self.is_sealed(id);
+            let has_moved_away = self.has_moved_away(id);
             let Some(topic) =
-                self.state.topic_by_id(id).filter(|topic| is_sealed && topic.can_rewind(&ends))
+                self.state.topic_by_id(id).filter(|topic| has_moved_away && topic.can_rewind(&ends))
             else {
                 continue;
             };
-            let unused = topic.unused_epoch().0;
-            let mut link = self.new_link(origin, since, unused);
+            let unused_epoch_number = topic.unused_epoch().0;
+            let mut link = self.new_link(origin, since, unused_epoch_number);
             (link.phase, link.is_failback, link.source_epochs.start) =
-                (Phase::Returning, true, unused);
+                (Phase::Returning, true, unused_epoch_number);
             self.state.mirrors.links.insert_mut(id, link);
             self.state.mirrors.fences.remove_mut(&id);
             for (partition_id, end) in self.partition_ids(id).into_iter().zip(ends) {
@@ -361,7 +377,8 @@ impl Edit<'_> {
         }
     }
 
-    fn is_sealed(&self, id: TopicId) -> bool {
+    /// Whether the topic has moved to another cluster, and is read-only here.
+    fn has_moved_away(&self, id: TopicId) -> bool {
         self.state
             .mirrors
             .link(id)
@@ -375,16 +392,16 @@ impl Edit<'_> {
         tiers: &BTreeMap<PartitionId, Pointer>,
     ) -> Option<()> {
         self.state.mirrors.get(self.name).is_none().then_some(())?;
-        let mut lowered = Vec::new();
+        let mut truncated_bounds = Vec::new();
         for Return { origin, ends } in &returns {
             let topic = self.state.topic_by_id(origin.local_id)?;
-            (self.is_sealed(topic.id) && ends.len() == topic.partition_count()).then_some(())?;
+            (self.has_moved_away(topic.id) && ends.len() == topic.partition_count()).then_some(())?;
             for ((index, _), end) in topic.partitions().zip(ends) {
-                let bounds = truncated(topic.bounds(index), *end, tiers.get(&(topic.id, index)))?;
-                lowered.push((topic.name.clone(), index, bounds));
+                let bounds = truncated(topic.bounds(index), *end, tiers.get(&PartitionId::new(topic.id, index)))?;
+                truncated_bounds.push((topic.name.clone(), index, bounds));
             }
         }
-        for (name, index, bounds) in lowered {
+        for (name, index, bounds) in truncated_bounds {
             self.state.topics.get_mut(&name)?.bounds.insert_mut(index, bounds);
         }
         self.create(mirror, returns);
@@ -393,7 +410,7 @@ impl Edit<'_> {
 
     fn order_fences(&mut self, topics: Vec<TopicId>, fence: &Fence) {
         for id in topics {
-            if self.own(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none()) {
+            if self.link_mut(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none()) {
                 self.state.mirrors.fences.insert_mut(id, fence.clone());
             }
         }
@@ -402,7 +419,7 @@ impl Edit<'_> {
     fn advance_fences(&mut self, rows: Vec<(TopicId, Fence, Option<Fence>)>) {
         for (id, from, to) in rows {
             let is_current = self.state.mirrors.fences.get(&id) == Some(&from);
-            let Some(link) = self.own(id).filter(|_| is_current) else { continue };
+            let Some(link) = self.link_mut(id).filter(|_| is_current) else { continue };
             link.is_source_fenced = to == Some(Fence::Done);
             match to {
                 Some(fence) => self.state.mirrors.fences.insert_mut(id, fence),
@@ -415,8 +432,8 @@ impl Edit<'_> {
         for id in topics {
             // A late request must not touch a topic that a failback has turned into a copy.
             if !self.state.mirrors.is_mirrored(id)
-                && !self.is_sealed(id)
-                && self.move_away(id, Some(by.to_owned())).is_some()
+                && !self.has_moved_away(id)
+                && self.set_destination(id, Some(by.to_owned())).is_some()
             {
                 self.state.mirrors.fences.insert_mut(id, Fence::Imposed);
             }
@@ -425,7 +442,7 @@ impl Edit<'_> {
 
     fn identify(&mut self, rows: Vec<(TopicId, TopicId)>) {
         for (id, source_id) in rows {
-            if let Some(link) = self.own(id).filter(|link| link.source_id == Some(TopicId::ZERO)) {
+            if let Some(link) = self.link_mut(id).filter(|link| link.source_id == Some(TopicId::ZERO)) {
                 link.source_id = Some(source_id);
             }
         }
@@ -433,7 +450,7 @@ impl Edit<'_> {
 
     fn link(&mut self, origin: Origin, now: TimestampMs) {
         let id = origin.local_id;
-        let Some(unused) = self.state.topic_by_id(id).map(|topic| topic.unused_epoch().0) else {
+        let Some(unused_epoch_number) = self.state.topic_by_id(id).map(|topic| topic.unused_epoch().0) else {
             let old = self.state.mirrors.link(id).filter(|link| link.was_deleted);
             let mut link = self.new_link(origin, now, 0);
             if let Some(old) = old {
@@ -442,12 +459,12 @@ impl Edit<'_> {
             }
             return self.state.mirrors.links.insert_mut(id, link);
         };
-        let Some(link) = self.own(id).filter(|link| link.phase.copies()) else { return };
+        let Some(link) = self.link_mut(id).filter(|link| link.phase.copies()) else { return };
         link.config_keys = origin.config_keys;
         if origin.leader_epoch.0 >= link.source_epochs.end {
             link.source_epochs =
-                unused.min(origin.leader_epoch.0)..epoch_above(origin.leader_epoch.0.max(unused));
-            self.next_epochs(id);
+                unused_epoch_number.min(origin.leader_epoch.0)..epoch_above(origin.leader_epoch.0.max(unused_epoch_number));
+            self.bump_leader_epochs(id);
         }
     }
 
@@ -464,15 +481,15 @@ impl Edit<'_> {
 
     fn resume(&mut self) -> Option<()> {
         self.mirror()?.is_paused = false;
-        for id in self.all() {
-            let Some(link) = self.own(id).filter(|link| link.phase.copies()) else { continue };
+        for id in self.topic_ids() {
+            let Some(link) = self.link_mut(id).filter(|link| link.phase.copies()) else { continue };
             let stopped: Vec<_> = link
                 .checkpoints
                 .iter_mut()
                 .filter_map(|(index, checkpoint)| checkpoint.stopped.take().map(|_| *index))
                 .collect();
             for index in stopped {
-                self.next_epoch((id, index));
+                self.bump_leader_epoch(PartitionId::new(id, index));
             }
         }
         Some(())
@@ -480,8 +497,8 @@ impl Edit<'_> {
 
     fn delete(&mut self) -> Option<()> {
         self.state.mirrored(self.name).all(|(_, link)| link.phase == Phase::Open).then_some(())?;
-        for id in self.all() {
-            let link = self.own(id)?;
+        for id in self.topic_ids() {
+            let link = self.link_mut(id)?;
             (link.mirror, link.phase, link.checkpoints) = Default::default();
             if link.moved.is_none() {
                 self.state.mirrors.fences.remove_mut(&id);
@@ -518,19 +535,20 @@ impl Edit<'_> {
         Some(())
     }
 
-    fn move_away(&mut self, id: TopicId, to: Option<String>) -> Option<()> {
+    /// Records that the topic has moved to the cluster `to`, or undoes that for `None`.
+    fn set_destination(&mut self, id: TopicId, to: Option<String>) -> Option<()> {
         self.state.topic_by_id(id)?;
         let link = self.state.mirrors.link(id).cloned().unwrap_or_default();
         let moved = to.map(|cluster| (self.name.to_owned(), cluster));
         // The first mirror to move a topic keeps it.
-        let fits = link
+        let is_allowed = link
             .moved
             .as_ref()
             .map_or(moved.is_some(), |destination| moved.is_none() && destination.0 == self.name);
-        if fits {
+        if is_allowed {
             self.state.mirrors.links.insert_mut(id, Link { moved, ..link });
             self.state.mirrors.fences.remove_mut(&id);
-            self.next_epochs(id);
+            self.bump_leader_epochs(id);
         }
         Some(())
     }
@@ -543,11 +561,11 @@ fn epoch_above(epoch: i32) -> i32 {
 impl Topic {
     /// Whether no partition has deleted or uploaded records beyond its entry in `ends`.
     pub fn can_rewind(&self, ends: &[Offset]) -> bool {
-        let fits = |(index, end): (i32, &Offset)| {
+        let is_allowed = |(index, end): (i32, &Offset)| {
             let bounds = self.bounds(PartitionIndex(index));
             bounds.log_start <= *end && bounds.pointer().is_none_or(|pointer| pointer.end <= *end)
         };
-        ends.len() == self.partition_count() && (0..).zip(ends).all(fits)
+        ends.len() == self.partition_count() && (0..).zip(ends).all(is_allowed)
     }
 }
 
@@ -555,13 +573,13 @@ impl Topic {
 /// added.
 pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
     let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
-    let mut edit = Edit { state, delta, name: "" };
-    for partition_id in edit.partition_ids(id).into_iter().skip(first) {
-        // A directory of the deleted topic would pass for this one's.
+    let mut editor = MirrorEditor { state, delta, name: "" };
+    for partition_id in editor.partition_ids(id).into_iter().skip(first) {
+        // A leftover directory of the deleted topic would be mistaken for this topic's.
         if was_deleted {
-            edit.rewind(partition_id, Offset::ZERO);
+            editor.rewind(partition_id, Offset::ZERO);
         } else {
-            edit.next_epoch(partition_id);
+            editor.bump_leader_epoch(partition_id);
         }
     }
 }
@@ -569,8 +587,8 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
 pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
     state.mirrors.fences.remove_mut(&topic.id);
     // The zero id would retire every topic of a source that has no ids.
-    let has_stand_ins = !state.old_rules().has(OldRule::ZeroIdRetired);
-    let named = |id: TopicId| match id.is_zero() && has_stand_ins {
+    let uses_substitute_ids = !state.old_rules().has(OldRule::ZeroIdRetired);
+    let retired_id = |id: TopicId| match id.is_zero() && uses_substitute_ids {
         true => stand_in_id(topic.name.as_str()),
         false => id,
     };
@@ -579,7 +597,7 @@ pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
             && let Some(mirror) =
                 link.mirror.as_ref().and_then(|name| state.mirrors.by_name.get_mut(name))
         {
-            mirror.retired.extend(link.source_id.map(named));
+            mirror.retired.extend(link.source_id.map(retired_id));
         }
         *link = Link {
             was_deleted: true,

@@ -26,16 +26,13 @@ pub use truncation::splits_tier;
 use super::{ConfigMap, State, Topic};
 use purlin_base::types::bounds::Writers;
 use purlin_base::types::restore::{may_be_same_topic, stand_in_id};
-use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use purlin_security::access::Acl;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
-
-/// A partition, by its topic's id in this cluster.
-pub type PartitionId = (TopicId, PartitionIndex);
 
 /// Client settings for the source. They include secrets.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,9 +44,10 @@ impl fmt::Debug for Login {
     }
 }
 
-/// What the operator chooses.
+/// The settings of a mirror, which the operator chooses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
+    /// The address of the source.
     pub from: String,
     pub login: Login,
     /// The globs that select topics. If there are none, every topic is selected.
@@ -80,6 +78,7 @@ pub enum Intake {
     Closed,
 }
 
+/// A mirror, which copies topics from a source cluster into this one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Mirror {
     pub settings: Settings,
@@ -97,7 +96,8 @@ pub struct Mirror {
     pub users: BTreeSet<String>,
     /// The source's ids of the topics that were deleted here after their cut-over.
     pub retired: BTreeSet<TopicId>,
-    /// By group, the values that it has copied. Any other value here is this cluster's own.
+    /// The config values that the mirror has copied, by group. Any other value here is this
+    /// cluster's own.
     pub group_configs: BTreeMap<String, ConfigMap>,
 }
 
@@ -109,12 +109,15 @@ impl Mirror {
     }
 }
 
+/// The phase of a mirrored topic. The module header shows the transitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// A failback has truncated the logs, and the groups have yet to be fitted to them.
+    /// A failback has truncated the logs, and the groups' offsets have yet to be adjusted to them.
     Returning,
     Copying,
+    /// A planned cut-over has begun, and the copying continues.
     Promoting,
+    /// The copying has ended, and the leaders record where.
     Ending,
     #[default]
     Open,
@@ -138,7 +141,8 @@ pub struct Checkpoint {
     pub synced_at: Option<TimestampMs>,
     /// Until then, the source keeps the tombstones and markers that the copy lacks.
     pub safe_until: Option<TimestampMs>,
-    /// Compaction may have removed one of those, so the copy has to be compared.
+    /// Whether the source's compaction may have removed such a tombstone or marker, so that the
+    /// copy has to be compared with the source.
     pub is_doubted: bool,
     /// The last offsets that the source deleted before they were copied, and when that was seen.
     pub skipped: Option<(Range<Offset>, TimestampMs)>,
@@ -154,7 +158,8 @@ pub struct Fork {
     pub aborted: Vec<Offset>,
 }
 
-/// A topic's tie to another cluster. It outlives the topic, whose id may be used again.
+/// A topic's relation to a topic of another cluster. It outlives the topic, whose id may be used
+/// again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Link {
     pub mirror: Option<String>,
@@ -182,7 +187,7 @@ pub struct Link {
 impl Link {
     /// When the partition last had all records of its source, or else when the copy began.
     pub fn synced_at(&self, index: PartitionIndex) -> TimestampMs {
-        self.checkpoints.get(&index).and_then(|known| known.synced_at).unwrap_or(self.since)
+        self.checkpoints.get(&index).and_then(|checkpoint| checkpoint.synced_at).unwrap_or(self.since)
     }
 
     /// The earliest [`Self::synced_at`] of the topic's partitions.
@@ -192,9 +197,10 @@ impl Link {
 
     /// Whether the source's topic of the same name, which has this id, can be the copied one.
     pub fn is_of(&self, id: TopicId) -> bool {
-        self.source_id.is_some_and(|known| may_be_same_topic(known, id))
+        self.source_id.is_some_and(|source_id| may_be_same_topic(source_id, id))
     }
 
+    /// Who may append to the topic.
     pub fn writers(&self) -> Writers {
         match (self.phase, &self.moved) {
             (Phase::Open, None) => Writers::All,
@@ -262,7 +268,7 @@ impl Mirrors {
         Some(link.topic_synced_at(topic))
     }
 
-    /// Whether a mirror may come to create a topic of this name.
+    /// Whether a mirror may later create a topic of this name.
     pub fn reserves(&self, topic: &str) -> bool {
         self.by_name
             .values()
@@ -272,7 +278,7 @@ impl Mirrors {
     /// Where `epoch` ends, if it is one of the source's. Before a cut-over, more may arrive.
     pub fn source_epoch_end(
         &self,
-        (topic, index): PartitionId,
+        PartitionId { topic_id: topic, partition: index }: PartitionId,
         epoch: LeaderEpoch,
     ) -> Option<Offset> {
         let link = self.link(topic).filter(|link| link.source_epochs.contains(&epoch.0))?;
@@ -287,9 +293,9 @@ impl State {
 
     /// The topics of a mirror, also those that it has opened.
     pub fn mirrored<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a Topic, &'a Link)> {
-        let own =
+        let links =
             self.mirrors.links().filter(move |(_, link)| link.mirror.as_deref() == Some(mirror));
-        own.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
+        links.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
     }
 
     /// Whether the topic is a copy that still receives the records of an upstream cluster.
@@ -307,7 +313,7 @@ impl State {
         self.mirrors.source_epoch_end(partition, epoch)
     }
 
-    /// Whether a copy may come to need this name, so that it must not be created automatically.
+    /// Whether a copy may later need this name, so that it must not be created automatically.
     pub fn is_topic_name_reserved(&self, topic: &str) -> bool {
         self.mirrors.reserves(topic)
     }

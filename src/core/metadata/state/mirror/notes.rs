@@ -13,6 +13,7 @@ const _: () = assert!(purlin_base::limits::access::MEMBERSHIPS_MAX <= NOTES_MAX)
 /// A text for each item.
 pub type Notes = BTreeMap<String, String>;
 
+/// What a set of notes records. A *gap* is something of the source that this cluster lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NoteKind {
     /// The names or patterns of the gaps that the operator accepts.
