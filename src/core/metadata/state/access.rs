@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(super) const KEY: u8 = b'x';
 
 impl State {
-    /// ACLs, users and quotas.
+    /// The ACLs, users and quotas.
     pub fn access(&self) -> &Arc<Rules> {
         &self.access
     }
@@ -24,7 +24,7 @@ impl State {
     }
 }
 
-/// Changes were validated before they were proposed, and cannot conflict.
+/// Applies access changes. They were validated before they were proposed, and cannot conflict.
 pub(super) fn apply(state: &mut State, changes: Vec<Change>) -> Vec<Result<(), Refusal>> {
     for change in changes {
         Arc::make_mut(&mut state.access).apply(change);
@@ -36,6 +36,7 @@ fn key(change: &Change) -> Vec<u8> {
     codec::encode(KEY, &change.removal())
 }
 
+/// Passes the key and the value of every access record to `each`.
 pub(super) fn visit(state: &State, each: &mut impl FnMut(Vec<u8>, Vec<u8>)) {
     Rules::default().diff(&state.access, |_, item| {
         item.iter().for_each(|item| each(key(item), codec::encode(VERSION, item)));
@@ -55,6 +56,7 @@ pub(super) fn changes(before: &State, after: &State, out: &mut Vec<RecordChange>
     });
 }
 
+/// Adds one stored access record to the state.
 pub(super) fn load(state: &mut State, stored_key: &[u8], value: &[u8]) -> Result<(), CodecError> {
     let item: Change = codec::decode(VERSION, value)?;
     if key(&item) != stored_key || item == item.removal() {

@@ -30,6 +30,7 @@ pub struct Advance {
     bound: Bound,
 }
 
+/// The bound that a leader advances, with its new value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Bound {
     /// The start of the whole log, local and remote.
@@ -45,7 +46,7 @@ pub enum Bound {
     Commit(Offset, LeaderEpoch),
     /// An operator accepts the risk of the elections so far.
     LossAcknowledged,
-    /// As `Horizon`, with the offset after the last tombstone that it passes.
+    /// As `Horizon`, with the offset after the last tombstone below the horizon.
     Horizons(Offset, PartitionEpoch, Offset),
 }
 
@@ -77,7 +78,8 @@ impl Advance {
         )
     }
 
-    /// This advance, after the commit that `deleted_by` finds for its new start.
+    /// Yields this advance. If it moves a log start, the commit that `deleted_by` returns for the
+    /// new start comes first.
     pub fn with_commit(
         self,
         deleted_by: impl FnOnce(Offset) -> Option<Commit>,
@@ -126,19 +128,19 @@ impl Topic {
 /// replica has restarted or joined since.
 pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
     if !state.old_rules().has(OldRule::BoundsIgnored) {
-        for one in command.0 {
-            advance_one(state, one, delta);
+        for advance in command.0 {
+            advance_one(state, advance, delta);
         }
     }
 }
 
-fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()> {
-    let topic = state.topic_by_id(one.topic_id)?;
-    let decided = topic.partition(one.partition)?;
-    let has_decider = decided.leader.is_some() || one.bound == Bound::LossAcknowledged;
-    (has_decider && decided.leader_epoch == one.leader_epoch).then_some(())?;
-    let before = topic.bounds(one.partition);
-    let after = before.merged(match one.bound {
+fn advance_one(state: &mut State, advance: Advance, delta: &mut Delta) -> Option<()> {
+    let topic = state.topic_by_id(advance.topic_id)?;
+    let partition_state = topic.partition(advance.partition)?;
+    let has_leader_or_operator = partition_state.leader.is_some() || advance.bound == Bound::LossAcknowledged;
+    (has_leader_or_operator && partition_state.leader_epoch == advance.leader_epoch).then_some(())?;
+    let before = topic.bounds(advance.partition);
+    let after = before.merged(match advance.bound {
         Bound::LogStart(log_start) => {
             let tier = before.tier.map(|tier| Tier { start: log_start, ..tier });
             LogBounds { log_start, tier, ..before }
@@ -160,30 +162,30 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
             LogBounds { log_start: start, tier, ..before }
         }
         Bound::Horizon(horizon, partition_epoch) | Bound::Horizons(horizon, partition_epoch, _) => {
-            let is_whole = decided.isr.len() == decided.replicas.len();
-            (is_whole && decided.partition_epoch == partition_epoch).then_some(())?;
-            let tombstones = match one.bound {
-                Bound::Horizons(.., passed) => Some(passed.max(before.tombstone_horizon())),
+            let is_fully_in_sync = partition_state.isr.len() == partition_state.replicas.len();
+            (is_fully_in_sync && partition_state.partition_epoch == partition_epoch).then_some(())?;
+            let tombstones = match advance.bound {
+                Bound::Horizons(.., tombstones_end) => Some(tombstones_end.max(before.tombstone_horizon())),
                 _ => before.tombstones.and(Some(horizon)),
             };
             LogBounds { horizon, tombstones, ..before }
         }
         Bound::Commit(end, last_epoch) => {
-            let commit = Some(Commit { leader_epoch: one.leader_epoch, end, last_epoch });
+            let commit = Some(Commit { leader_epoch: advance.leader_epoch, end, last_epoch });
             LogBounds { commit, ..before }
         }
         Bound::LossAcknowledged => {
             let name = topic.name.clone();
-            state.topics.get_mut(&name)?.risky_elections.get_mut(&one.partition)?.at =
+            state.topics.get_mut(&name)?.risky_elections.get_mut(&advance.partition)?.at =
                 RiskyElection::ACKNOWLEDGED;
-            delta.change_partitions(one.topic_id, [one.partition]);
+            delta.change_partitions(advance.topic_id, [advance.partition]);
             return Some(());
         }
     });
     if after != before {
         let name = topic.name.clone();
-        state.topics.get_mut(&name)?.bounds.insert_mut(one.partition, after);
-        delta.change_partitions(one.topic_id, [one.partition]);
+        state.topics.get_mut(&name)?.bounds.insert_mut(advance.partition, after);
+        delta.change_partitions(advance.topic_id, [advance.partition]);
     }
     Some(())
 }

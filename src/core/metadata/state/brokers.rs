@@ -26,12 +26,12 @@ pub(super) fn register(
     nodes::check_admitted(state, id, &command.directories)?;
     super::diverged::refuse_registration(state, id)?;
     check_features(state, &command)?;
-    let known = state.broker(id).filter(|before| before.incarnation == command.incarnation);
-    if let Some(before) = known {
+    let same_incarnation = state.broker(id).filter(|before| before.incarnation == command.incarnation);
+    if let Some(before) = same_incarnation {
         // This is a retry whose first response was lost.
         return Ok(before.epoch);
     }
-    nodes::reached_at(state, id, &command.rpc, delta);
+    nodes::update_rpc_address(state, id, &command.rpc, delta);
     super::configs::advertised::reset(state, id, delta);
     let epoch = BrokerEpoch(i64::try_from(index).unwrap_or(i64::MAX));
     let broker = Broker {
@@ -49,7 +49,7 @@ pub(super) fn register(
     };
     state.brokers.insert_mut(id, Arc::new(broker));
     delta.brokers.insert(id);
-    start_over(state, id, !command.clean_shutdown, delta);
+    reset_replicas(state, id, !command.clean_shutdown, delta);
     Ok(epoch)
 }
 
@@ -57,32 +57,32 @@ pub(super) fn register(
 /// unclean stop it may have lost unsynced records, so it also leaves the ELR of topics with
 /// `write.caching`. Its offline replicas count as online again; it reports those that it still
 /// cannot open.
-fn start_over(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
+fn reset_replicas(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
-    let concerned = |partition: &Partition| {
+    let is_affected = |partition: &Partition| {
         partition.isr.contains(&id)
             || partition.elr.contains(&id)
             || partition.offline.contains(&id)
     };
-    sweep(state, delta, &statuses, concerned, |election, config, partition| {
+    sweep(state, delta, &statuses, is_affected, |election, config, partition| {
         let before = partition.clone();
         partition.offline.retain(|offline| *offline != id);
-        let lossy = unclean && config.write_caching && !Mutant::LossyStopKeepsEligible.is_active();
-        let excluded: &[NodeId] = if lossy { &[id] } else { &[] };
+        let may_have_lost_records = unclean && config.write_caching && !Mutant::LossyStopKeepsEligible.is_active();
+        let excluded: &[NodeId] = if may_have_lost_records { &[id] } else { &[] };
         election.settle(partition, &before, excluded)
     });
 }
 
 fn check_features(state: &State, command: &RegisterBroker) -> Result<(), Refusal> {
     for (name, level) in state.features() {
-        let understood =
-            command.features.iter().find(|(known, _)| known == name).map_or(0, |(_, most)| *most);
-        if understood < level {
+        let supported =
+            command.features.iter().find(|(feature, _)| feature == name).map_or(0, |(_, max_level)| *max_level);
+        if supported < level {
             return Err(Refusal::new(
                 RefusalKind::UnsupportedVersion,
                 format!(
                     "the cluster uses level {level} of feature {name}; this node's version \
-                     understands at most {understood}: upgrade it"
+                     understands at most {supported}: upgrade it"
                 ),
             ));
         }
@@ -104,10 +104,10 @@ pub(super) fn change_fencing(
         .collect();
     if !changed.is_empty() {
         let statuses = BrokerStatuses::of(state);
-        let concerned = |partition: &Partition| {
+        let is_affected = |partition: &Partition| {
             partition.leader.is_none() || changed.iter().any(|id| partition.isr.contains(id))
         };
-        sweep(state, delta, &statuses, concerned, |election, _, partition| {
+        sweep(state, delta, &statuses, is_affected, |election, _, partition| {
             let before = partition.clone();
             election.settle(partition, &before, &[])
         });
@@ -122,9 +122,9 @@ fn change_one(
     delta: &mut Delta,
 ) -> Result<bool, Refusal> {
     let before = registered(state, change.node_id, change.broker_epoch)?;
-    let same = before.fenced == change.fenced
+    let is_unchanged = before.fenced == change.fenced
         && before.in_controlled_shutdown == change.in_controlled_shutdown;
-    if same {
+    if is_unchanged {
         return Ok(false);
     }
     let mut broker = Broker::clone(before);

@@ -1,5 +1,8 @@
 //! What the cluster has decided about its bucket in the object store (decision 081).
 //!
+//! A *claim* is a number that a cluster writes to the bucket to mark itself as the writer. A
+//! *history* is the sequence of metadata changes that this cluster has committed.
+//!
 //! The bucket can be ahead of metadata that was rolled back. So claims and restore points are
 //! recorded here before they are written there. The state is stored, so the order of fields and
 //! variants is a format.
@@ -13,14 +16,16 @@ use purlin_base::types::{ClusterId, NodeId, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The decisions that outlast a controller.
+/// The replicated state of the bucket, which survives a change of controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BucketState {
-    /// See [`super::migration`].
+    /// Whether deletions have a grace period by default. See [`super::migration`].
     pub(super) has_grace_by_default: bool,
-    /// Stands in for the cluster id in the bucket, after this copy has left its original.
+    /// The key prefix that replaces the cluster id, once a copy of a cluster has separated from the
+    /// original.
     prefix: Option<ClusterId>,
-    /// Whether this copy has left its original. Unlike `prefix`, it outlasts a forced recovery.
+    /// Whether this cluster is a copy that has separated from its original. Unlike `prefix`, it
+    /// outlasts a forced recovery.
     has_left: bool,
     /// The latest claims that this history may have written, oldest first.
     claims: Vec<u64>,
@@ -45,19 +50,22 @@ impl BucketState {
         self.prefix.unwrap_or(cluster)
     }
 
-    /// Whether the objects outside its prefix belong to a cluster that lives on.
+    /// Whether the objects outside its prefix belong to the original cluster, which still runs.
     pub fn has_left(&self) -> bool {
         self.has_left
     }
 
+    /// Whether this cluster may have written this claim.
     pub fn made(&self, claim: u64) -> bool {
         self.claims.contains(&claim)
     }
 
+    /// The id of the latest restore point that this cluster may have written.
     pub fn point(&self) -> u64 {
         self.point
     }
 
+    /// Whether the node cannot use the bucket, although another node can.
     pub fn is_cut_off(&self, node: NodeId) -> bool {
         self.cut_off.contains(&node)
     }
@@ -71,7 +79,7 @@ impl BucketState {
     }
 
     /// The state under another prefix, where nothing is written yet.
-    pub(super) fn moved(&self, prefix: Option<ClusterId>) -> Self {
+    pub(super) fn with_prefix(&self, prefix: Option<ClusterId>) -> Self {
         let has_left = self.has_left || prefix.is_some();
         Self {
             prefix,

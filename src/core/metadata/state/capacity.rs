@@ -19,13 +19,13 @@ pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
 /// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
 /// refuses every larger CreateTopics as a whole.
-const SEPARATE_PARTITIONS_MAX: usize = 10_000;
+const INDIVIDUAL_RESULTS_PARTITIONS_MAX: usize = 10_000;
 
 /// The replicas on each node, during one command. They are counted only near the limit.
 #[derive(Debug, Default)]
-pub(super) struct Load(Option<BTreeMap<NodeId, usize>>);
+pub(super) struct ReplicaCounts(Option<BTreeMap<NodeId, usize>>);
 
-impl Load {
+impl ReplicaCounts {
     /// The replicas on each node, or `None` if no node can pass the limit when `topic` gets `more`
     /// partitions.
     fn counts(
@@ -37,7 +37,7 @@ impl Load {
         let applies = !state.old_rules().has(OldRule::NodesUnlimited)
             && state.partition_count() + more > NODE_PARTITIONS_MAX
             && !INTERNAL_TOPICS.contains(&topic);
-        let all = || state.topics().flat_map(|topic| topic.partitions()).map(|(_, one)| one);
+        let all = || state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition);
         applies.then(|| &*self.0.get_or_insert_with(|| count(all())))
     }
 
@@ -64,7 +64,7 @@ impl Load {
         if let Some((_, refusal)) = self.overloaded(state, topic, new).pop_first() {
             return Err(refusal);
         }
-        new.iter().for_each(|partition| self.moved(&[], &partition.replicas));
+        new.iter().for_each(|partition| self.record_move(&[], &partition.replicas));
         Ok(())
     }
 
@@ -90,7 +90,7 @@ impl Load {
     }
 
     /// Counts a change of one partition's replicas.
-    pub(super) fn moved(&mut self, from: &[NodeId], to: &[NodeId]) {
+    pub(super) fn record_move(&mut self, from: &[NodeId], to: &[NodeId]) {
         let Some(counts) = &mut self.0 else { return };
         for node in to {
             *counts.entry(*node).or_default() += 1;
@@ -124,19 +124,19 @@ fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<
 }
 
 /// The new partitions that a request asks for in one topic.
-struct Demand {
+struct PartitionDemand {
     partitions: usize,
     factor: usize,
 }
 
-impl Demand {
+impl PartitionDemand {
     /// Returns `None` if the topic is exempt, or is refused for a fault of its own before it is
     /// placed.
     fn new(state: &State, topic: &str, partitions: usize, factor: usize) -> Option<Self> {
-        let counts = !INTERNAL_TOPICS.contains(&topic)
+        let is_counted = !INTERNAL_TOPICS.contains(&topic)
             && partitions <= PARTITIONS_PER_TOPIC_MAX
             && (1..=state.brokers().count()).contains(&factor);
-        counts.then_some(Self { partitions, factor })
+        is_counted.then_some(Self { partitions, factor })
     }
 
     fn of_topic(state: &State, command: &CreateTopics, new: &NewTopic) -> Option<Self> {
@@ -168,8 +168,9 @@ impl Demand {
     }
 }
 
-/// The response to a large request whose topics cannot fit together. It only counts, so the
-/// controller never places more partitions for one request than the cluster has capacity for.
+/// The response to a large request whose topics cannot fit together. It counts replicas without
+/// placing them, so the controller never places more partitions for one request than the cluster
+/// has capacity for.
 ///
 /// Only validation may call this, because entries of older logs have created some topics of such
 /// requests.
@@ -180,15 +181,15 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
     match command {
         Command::CreateTopics(command) => {
             let topics = &command.topics;
-            let demands = topics.iter().filter_map(|new| Demand::of_topic(state, command, new));
-            let refusal = check_together(state, &Vec::from_iter(demands)).err()?;
+            let demands = topics.iter().filter_map(|new| PartitionDemand::of_topic(state, command, new));
+            let refusal = check_total_demand(state, &Vec::from_iter(demands)).err()?;
             let results = topics.iter().map(|new| refused(&new.name, &refusal));
             Some(Response::CreateTopics(results.collect()))
         }
         Command::CreatePartitions(command) => {
             let topics = &command.topics;
-            let demands = topics.iter().filter_map(|more| Demand::of_growth(state, more));
-            let refusal = check_together(state, &Vec::from_iter(demands)).err()?;
+            let demands = topics.iter().filter_map(|more| PartitionDemand::of_growth(state, more));
+            let refusal = check_total_demand(state, &Vec::from_iter(demands)).err()?;
             let results = topics.iter().map(|more| refused(&more.name, &refusal));
             Some(Response::CreatePartitions(results.collect()))
         }
@@ -196,13 +197,13 @@ pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Respo
     }
 }
 
-fn check_together(state: &State, demands: &[Demand]) -> Result<(), Refusal> {
+fn check_total_demand(state: &State, demands: &[PartitionDemand]) -> Result<(), Refusal> {
     let partitions: usize = demands.iter().map(|demand| demand.partitions).sum();
-    if partitions <= SEPARATE_PARTITIONS_MAX {
+    if partitions <= INDIVIDUAL_RESULTS_PARTITIONS_MAX {
         return Ok(());
     }
     topics::check_cluster_bound(state, partitions)?;
-    let mut load = Load::default();
+    let mut load = ReplicaCounts::default();
     let Some(counts) = load.counts(state, "", partitions) else { return Ok(()) };
     let capacity_of =
         |node: NodeId| NODE_PARTITIONS_MAX.saturating_sub(counts.get(&node).copied().unwrap_or(0));
@@ -225,17 +226,17 @@ impl State {
     /// below 1 means the default.
     pub fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
         let factor = if factor > 0 { factor } else { self.replication_factor_derived() };
-        let place = |()| {
-            let wanted = partitions::PlacementRequest {
+        let try_placement = |()| {
+            let request = partitions::PlacementRequest {
                 topic: "",
                 id: TopicId::ZERO,
                 first: 0,
                 count,
                 factor: factor.unsigned_abs().into(),
             };
-            partitions::placed(self, &mut Load::default(), &wanted)
+            partitions::place_new(self, &mut ReplicaCounts::default(), &request)
         };
-        let refusal = topics::check_bounds(self, count).and_then(place).err();
+        let refusal = topics::check_bounds(self, count).and_then(try_placement).err();
         refusal.filter(|refusal| refusal.kind == RefusalKind::PolicyViolation)
     }
 }

@@ -6,10 +6,7 @@
 //! that every node that applies a command comes to the same state.
 
 use super::configs::ConfigResource;
-use purlin_base::types::{
-    BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
-    TimestampMs, TopicId,
-};
+use purlin_base::types::{BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// One change to the metadata. It is applied as one entry, with a result for each of its items.
@@ -361,7 +358,7 @@ pub struct ReplicasFailed {
     /// Its broker epoch.
     pub broker_epoch: BrokerEpoch,
     /// The partitions whose replicas failed.
-    pub partitions: Vec<(TopicId, PartitionIndex)>,
+    pub partitions: Vec<PartitionId>,
     /// Whether the storage works and only records were lost. Such replicas are ineligible until
     /// they are in sync again. Otherwise they are offline until they are reported as usable, or the
     /// broker registers again.

@@ -65,7 +65,8 @@ pub(super) fn note(state: &mut State, ids: &[TopicId]) {
 }
 
 impl State {
-    /// Whether the topic is on record as deleted. False says nothing: old deletions are forgotten.
+    /// Whether the topic is on record as deleted. A `false` proves nothing, because old deletions
+    /// are forgotten.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deletions.0.contains_key(&id) && self.topic_by_id(id).is_none()
     }

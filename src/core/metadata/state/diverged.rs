@@ -1,7 +1,7 @@
 //! Nodes that returned with committed entries which the cluster has lost (decision 021).
 //!
-//! Invariant: such a node never registers again, so its replicas are not fitted to the cluster's.
-//! Only its removal ends the record.
+//! Invariant: such a node never registers again, so its logs are never truncated to match the
+//! cluster's. Only its removal ends the record.
 
 use super::model::State;
 use super::response::{Refusal, RefusalKind};

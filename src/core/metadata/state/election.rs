@@ -1,8 +1,8 @@
 //! The rules for one partition's ISR, ELR (eligible leader replicas, KIP-966), leader and epochs.
 //!
 //! The functions are pure, and callers store the result. A registration, a fencing, an ISR change
-//! or a reassignment ends in [`Election::settle`], which fits the partition to the brokers'
-//! statuses. A replica moves between these sets:
+//! or a reassignment ends in [`Election::settle`], which updates the partition to match the
+//! brokers' statuses. A replica moves between these sets:
 //!
 //! ```text
 //!            leaves, and the ISR is then below its minimum
@@ -43,7 +43,7 @@ use super::migration::OldRule;
 use super::model::{Partition, State};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -54,7 +54,8 @@ pub(super) struct BrokerStatus {
     pub(super) unfenced: bool,
     /// The broker is in controlled shutdown.
     pub(super) stopping: bool,
-    /// The broker leads only where no other can, because it is drained or its storage is unfit.
+    /// The broker leads only where no other can, because it is drained or its storage is slow or
+    /// has failed.
     pub(super) draining: bool,
     /// The broker's disk is slow, so it stays only in the ISRs that need it for their minimum.
     pub(super) slow: bool,
@@ -73,7 +74,8 @@ pub(super) struct BrokerStatuses {
     brokers: BTreeMap<NodeId, BrokerStatus>,
     /// Whether a replica outside the ISR must report its log before it may lead.
     pub(super) need_reports: bool,
-    /// Whether leaders know to wait for retained replicas.
+    /// Whether the ELR retains replicas after a controlled shutdown. Leaders of old metadata
+    /// versions do not wait for such replicas.
     retains_stopped: bool,
     /// If this is set, an active leader is replaced only by a successor that it names.
     pub(super) approved_transfers: Option<Arc<ApprovedTransfers>>,
@@ -144,7 +146,7 @@ pub(super) struct Election<'a> {
     /// Whether a replica outside the ISR and the ELR may be elected as a last resort.
     pub(super) unclean: bool,
     /// The partition's id, by which the approved transfers name it.
-    pub(super) partition_id: Option<(TopicId, PartitionIndex)>,
+    pub(super) partition_id: Option<PartitionId>,
 }
 
 impl Election<'_> {
@@ -164,12 +166,12 @@ impl Election<'_> {
         excluded: &[NodeId],
     ) -> bool {
         let required = self.required_leader(partition, before, excluded);
-        self.settle_under(required, partition, before, excluded)
+        self.settle_with_leader(required, partition, before, excluded)
     }
 
     /// As [`Self::settle`], but a `required` leader in the ISR leads even if it is drained, slow or
     /// being removed.
-    pub(super) fn settle_under(
+    pub(super) fn settle_with_leader(
         &self,
         required: Option<NodeId>,
         partition: &mut Partition,
@@ -208,11 +210,11 @@ impl Election<'_> {
         if !Mutant::PartitionEpochNotRaised.is_active() {
             partition.partition_epoch = partition.partition_epoch.next();
         }
-        let forgets = before.replicas.iter().any(|id| !partition.replicas.contains(id))
+        let removed_replica = before.replicas.iter().any(|id| !partition.replicas.contains(id))
             && !Mutant::RemovalKeepsLeaderEpoch.is_active();
         let elected =
             partition.leader != before.leader && !Mutant::LeaderEpochNotRaised.is_active();
-        if elected || forgets {
+        if elected || removed_replica {
             partition.leader_epoch = partition.leader_epoch.next();
         }
         true
@@ -224,23 +226,24 @@ impl Election<'_> {
         let offline = &partition.offline;
         let isr = in_order_of(&partition.replicas, &partition.isr);
         let usable = |id: &NodeId| !offline.contains(id) && self.statuses.get(*id).unfenced;
-        let others = isr.iter().any(|id| usable(id) && self.statuses.is_active(*id));
+        let has_active_member = isr.iter().any(|id| usable(id) && self.statuses.is_active(*id));
         partition.isr = isr
             .into_iter()
             .filter(|id| usable(id))
-            .filter(|id| self.statuses.is_active(*id) || (!others && before.leader == Some(*id)))
+            .filter(|id| self.statuses.is_active(*id) || (!has_active_member && before.leader == Some(*id)))
             .collect();
     }
 
+    /// Removes slow replicas from the ISR, as long as it keeps its minimum.
     fn drop_slow(&self, partition: &mut Partition, required: Option<NodeId>) {
         // A reassignment waits for its target replicas to be in sync, so those must stay.
-        let may_go = |partition: &Partition, id: &NodeId| {
+        let is_droppable = |partition: &Partition, id: &NodeId| {
             self.statuses.get(*id).slow
                 && required != Some(*id)
                 && (!partition.is_reassigning() || partition.removing.contains(id))
         };
         while partition.isr.len() > self.insync_min(partition)
-            && let Some(index) = partition.isr.iter().rposition(|id| may_go(partition, id))
+            && let Some(index) = partition.isr.iter().rposition(|id| is_droppable(partition, id))
         {
             partition.isr.remove(index);
         }
@@ -256,11 +259,11 @@ impl Election<'_> {
         let target = partition.target();
         let kept = in_order_of(&target, &partition.isr);
         let enough = insync_min_of(self.insync_min, target.len());
-        let without = partition.isr.iter().filter(|id| !partition.adding.contains(id)).count();
-        let enough = enough.max(without.min(target.len()));
+        let original_in_sync = partition.isr.iter().filter(|id| !partition.adding.contains(id)).count();
+        let enough = enough.max(original_in_sync.min(target.len()));
         let enough = kept.len() >= enough || Mutant::ReassignmentDropsBelowMin.is_active();
-        let arrived = partition.adding.iter().all(|id| kept.contains(id));
-        if enough && (arrived || Mutant::ReassignmentCompletesEarly.is_active()) {
+        let additions_in_sync = partition.adding.iter().all(|id| kept.contains(id));
+        if enough && (additions_in_sync || Mutant::ReassignmentCompletesEarly.is_active()) {
             partition.offline.retain(|id| target.contains(id));
             partition.replicas = target;
             partition.isr = kept;
@@ -278,12 +281,12 @@ impl Election<'_> {
             return;
         }
         // A partition's only replica stays eligible, because no better copy exists.
-        let only = matches!(partition.replicas[..], [_]);
+        let is_sole_replica = matches!(partition.replicas[..], [_]);
         let eligible = |id: &NodeId| {
             (before.isr.contains(id) || before.elr.contains(id))
                 && (!enough || before.elr.contains(id) || self.statuses.get(*id).stopping)
                 && !partition.isr.contains(id)
-                && (only || !(excluded.contains(id) || partition.offline.contains(id)))
+                && (is_sole_replica || !(excluded.contains(id) || partition.offline.contains(id)))
         };
         partition.elr = partition.replicas.iter().copied().filter(eligible).collect();
     }
@@ -301,12 +304,12 @@ impl Election<'_> {
 
     fn settle_leader(&self, partition: &mut Partition, before: &Partition) {
         let best = self.statuses.best(partition.isr.iter().copied());
-        let stays = partition.leader.filter(|leader| {
+        let incumbent = partition.leader.filter(|leader| {
             let status = self.statuses.get(*leader);
-            let better = best.is_some_and(|best| !self.statuses.get(best).draining);
-            partition.isr.contains(leader) && !(status.draining && better)
+            let has_better_candidate = best.is_some_and(|best| !self.statuses.get(best).draining);
+            partition.isr.contains(leader) && !(status.draining && has_better_candidate)
         });
-        partition.leader = stays.or(best);
+        partition.leader = incumbent.or(best);
         if partition.leader.is_some() || !partition.isr.is_empty() {
             return;
         }
@@ -326,7 +329,7 @@ impl Election<'_> {
             let last = last.filter(|id| partition.elr.is_empty() && online(id));
             last.filter(|id| partition.replicas.contains(id) && self.statuses.is_active(*id))
         };
-        let anybody = || {
+        let any_active = || {
             let online = partition.replicas.iter().copied().filter(online);
             let unclean = self.unclean || Mutant::UncleanReplicaElected.is_active();
             self.statuses.best(online).filter(|_| unclean)
@@ -334,13 +337,14 @@ impl Election<'_> {
         if let Some(leader) = eligible {
             partition.elr.retain(|id| *id != leader);
             partition.lead_alone(leader);
-        } else if let Some(leader) = last().or_else(anybody) {
+        } else if let Some(leader) = last().or_else(any_active) {
             partition.lead_uncleanly(leader);
         }
     }
 }
 
 impl Partition {
+    /// Makes `leader` the leader and the only member of the ISR.
     pub(super) fn lead_alone(&mut self, leader: NodeId) {
         self.leader = Some(leader);
         self.isr = vec![leader];
@@ -354,6 +358,7 @@ impl Partition {
     }
 }
 
+/// The `members`, in the order of `replicas`.
 pub(super) fn in_order_of(replicas: &[NodeId], members: &[NodeId]) -> Vec<NodeId> {
     replicas.iter().copied().filter(|id| members.contains(id)).collect()
 }

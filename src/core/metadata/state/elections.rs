@@ -33,13 +33,13 @@ pub(super) fn elect(
         return partitions.iter().map(|(topic, partition)| elect(topic, *partition)).collect();
     }
     let kind = command.kind;
-    let needed = |partition: &Partition| match kind {
+    let needs_election = |partition: &Partition| match kind {
         ElectionKind::Preferred => partition.leader != partition.replicas.first().copied(),
         ElectionKind::Unclean => partition.leader.is_none(),
     };
     let all: Vec<(String, PartitionIndex)> = (state.topics())
         .flat_map(|topic| {
-            let partitions = topic.partitions().filter(|(_, partition)| needed(partition));
+            let partitions = topic.partitions().filter(|(_, partition)| needs_election(partition));
             partitions.map(|(index, _)| (topic.name.to_string(), index))
         })
         .collect();
@@ -63,18 +63,18 @@ fn elect_one(
     let config = sweep::shared_config(state, &topic.name);
     let election = sweep::election(&config, statuses).of(topic.id, index);
     match kind {
-        ElectionKind::Preferred => prefer(&election, &mut next)?,
+        ElectionKind::Preferred => elect_preferred(&election, &mut next)?,
         ElectionKind::Unclean if next.leader.is_some() => {
             return Err(not_needed("the partition has a leader"));
         }
         ElectionKind::Unclean => {}
     }
-    let anyhow = kind == ElectionKind::Unclean;
-    let election = Election { unclean: election.unclean || anyhow, ..election };
-    let wanted = next.leader;
+    let is_unclean = kind == ElectionKind::Unclean;
+    let election = Election { unclean: election.unclean || is_unclean, ..election };
+    let intended_leader = next.leader;
     let changed = election.settle(&mut next, &before, &[]);
     if next.leader == before.leader {
-        election.check_successor(&before, wanted, RefusalKind::PreferredLeaderNotAvailable)?;
+        election.check_successor(&before, intended_leader, RefusalKind::PreferredLeaderNotAvailable)?;
     }
     if next.leader.is_none() {
         return Err(Refusal::new(
@@ -84,7 +84,7 @@ fn elect_one(
     }
     // No replica has reported its log, so nothing confirms this one.
     let is_recorded = !state.old_rules().has(OldRule::WitnessesIgnored);
-    let risky = next.leader.filter(|_| anyhow && next.replicas.len() > 1 && is_recorded);
+    let risky = next.leader.filter(|_| is_unclean && next.replicas.len() > 1 && is_recorded);
     let risky = risky.and_then(|id| state.broker(id)).map(|leader| RiskyElection {
         risk: Risk::NoEligibleLog,
         leader: leader.id,
@@ -108,7 +108,7 @@ impl State {
         partitions.retain(|(topic, index)| {
             sweep::by_name(self, topic, *index).is_ok_and(|(topic, mut partition)| {
                 let config = sweep::shared_config(self, &topic.name);
-                prefer(&sweep::election(&config, &statuses), &mut partition).is_ok()
+                elect_preferred(&sweep::election(&config, &statuses), &mut partition).is_ok()
             })
         });
     }
@@ -118,7 +118,8 @@ fn not_needed(message: &str) -> Refusal {
     Refusal::new(RefusalKind::ElectionNotNeeded, message)
 }
 
-fn prefer(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refusal> {
+/// Makes the preferred replica the leader, or returns why it cannot lead.
+fn elect_preferred(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refusal> {
     let refuse =
         |message: String| Err(Refusal::new(RefusalKind::PreferredLeaderNotAvailable, message));
     let Some(preferred) = partition.replicas.first().copied() else {
@@ -136,11 +137,11 @@ fn prefer(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refu
     if !partition.isr.contains(&preferred) {
         return refuse(format!("the preferred replica, on broker {preferred}, is not in sync"));
     }
-    let drained = partition.leader.is_some_and(|id| !election.statuses.get(id).draining);
-    if status.slow && drained {
+    let leader_can_stay = partition.leader.is_some_and(|id| !election.statuses.get(id).draining);
+    if status.slow && leader_can_stay {
         return refuse(format!("the disk of broker {preferred} is slow"));
     }
-    if status.draining && drained {
+    if status.draining && leader_can_stay {
         return refuse(format!(
             "broker {preferred} is being drained; `purlin node drain {preferred} --undo` ends that"
         ));

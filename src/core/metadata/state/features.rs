@@ -29,8 +29,8 @@ pub fn advertised() -> Vec<(String, i16)> {
 pub fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<MetadataVersion>> {
     let broker = state.broker(node)?;
     let level = |name: &str| {
-        let found = broker.features.iter().find(|(known, _)| known == name);
-        found.map_or(MetadataVersion::INITIAL, |(_, level)| MetadataVersion(*level))
+        let feature = broker.features.iter().find(|(feature_name, _)| feature_name == name);
+        feature.map_or(MetadataVersion::INITIAL, |(_, level)| MetadataVersion(*level))
     };
     Some(level(MINIMUM_NAME)..=level(FEATURE_NAME))
 }
@@ -99,14 +99,14 @@ fn update_one(state: &mut State, name: &str, level: i16) -> Result<(), Refusal> 
         state.features.remove_mut(name);
         return Ok(());
     }
-    let behind = state.brokers().find(|broker| {
+    let outdated = state.brokers().find(|broker| {
         broker
             .features
             .iter()
-            .find(|(known, _)| known == name)
-            .is_none_or(|(_, most)| *most < level)
+            .find(|(feature_name, _)| feature_name == name)
+            .is_none_or(|(_, max_level)| *max_level < level)
     });
-    if let Some(broker) = behind {
+    if let Some(broker) = outdated {
         return refuse(format!(
             "broker {} does not understand level {level} of feature {name}: upgrade it first",
             broker.id

@@ -72,6 +72,7 @@ impl FirstEpochs {
     }
 }
 
+/// Records a deleted topic's epochs, so that the next topic of its name starts above them.
 pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
     if !state.old_rules().has(OldRule::EpochsRestart) {
         state.first_epochs.raise(topic.name.as_str(), topic.unused_epoch());
@@ -79,7 +80,8 @@ pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
 }
 
 impl Topic {
-    /// The leader epoch at which its partitions started. Lower ones are of deleted topics.
+    /// The leader epoch at which its partitions started. Lower epochs belong to deleted topics of
+    /// the same name.
     pub fn first_epoch(&self) -> LeaderEpoch {
         self.first_epoch
     }

@@ -24,13 +24,13 @@ const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
 pub enum Fate {
     /// A member of the ISR or the ELR survives.
     Kept,
-    /// Only replicas survive that had fallen behind.
+    /// Only replicas that had fallen behind survive.
     Stale,
     /// No replica survives.
     Lost,
 }
 
-/// The fate of a partition of which only the replicas on `holders` remain.
+/// What remains of a partition if only the replicas on `holders` survive.
 pub fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
     let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
     if any(&partition.isr) || any(&partition.elr) {
@@ -42,9 +42,9 @@ pub fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
     }
 }
 
-/// Removes every node but the `survivors`, which include `own`, and fences those. Every partition
-/// is left leaderless, so that ordinary elections choose among the surviving logs.
-pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> State {
+/// Removes every node but the `survivors`, which include `local_node`, and fences those. Every
+/// partition is left leaderless, so that ordinary elections choose among the surviving logs.
+pub fn recover(before: &State, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> State {
     let mut state = before.clone();
     for node in before.nodes().filter(|node| !survivors.contains(&node.id)) {
         state.nodes.update(Node { removed: true, ..Node::clone(node) });
@@ -58,13 +58,13 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         state.brokers.insert_mut(broker.id, Arc::new(fenced));
     }
     // These are stored unchecked, because a state that has yet to migrate would refuse their key.
-    let kept = defaults::kept_by_removal(before, &state);
+    let retained_defaults = defaults::kept_by_removal(before, &state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    cluster.extend(kept.into_iter().map(|(name, value)| (name.to_owned(), value)));
-    let unread = &mut super::Delta::default();
-    configs::store(&mut state, &ConfigResource::BrokerDefault, cluster, unread);
+    cluster.extend(retained_defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    let unused_delta = &mut super::Delta::default();
+    configs::store(&mut state, &ConfigResource::BrokerDefault, cluster, unused_delta);
     for topic in before.topics() {
-        let shrunk = |(_, partition)| Arc::new(shrink(partition, own, survivors));
+        let shrunk = |(_, partition)| Arc::new(shrink(partition, local_node, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
             // The topic may not have regained the replicas that an earlier recovery removed.
@@ -74,14 +74,14 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         next.note_replenished(before.metadata_version());
         for (index, partition) in topic.partitions() {
             if fate(partition, |id| survivors.contains(&id)) != Fate::Kept {
-                next.risky_elections.insert_mut(index, accepted_loss(partition, own));
+                next.risky_elections.insert_mut(index, accepted_loss(partition, local_node));
             }
         }
         state.topics.insert_mut(topic.name.clone(), next);
     }
     state.first_epochs.skip(FORCED_EPOCH_GAP);
     state.diverged.retain(|id| survivors.contains(id));
-    state.bucket = Arc::new(before.bucket.moved(None));
+    state.bucket = Arc::new(before.bucket.with_prefix(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
     state
 }
@@ -91,7 +91,7 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
 /// its objects in the bucket.
 pub fn separate(
     before: &State,
-    own: NodeId,
+    local_node: NodeId,
     survivors: &BTreeSet<NodeId>,
     cluster_id: ClusterId,
 ) -> State {
@@ -101,33 +101,34 @@ pub fn separate(
         copy.nodes.update(Node { rpc: String::new(), ..Node::clone(node) });
     }
     for broker in before.brokers() {
-        let nowhere = Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };
-        copy.brokers.insert_mut(broker.id, Arc::new(nowhere));
+        let without_addresses = Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };
+        copy.brokers.insert_mut(broker.id, Arc::new(without_addresses));
     }
-    let mut state = recover(&copy, own, survivors);
-    state.bucket = Arc::new(before.bucket.moved(Some(cluster_id)));
+    let mut state = recover(&copy, local_node, survivors);
+    state.bucket = Arc::new(before.bucket.with_prefix(Some(cluster_id)));
     state
 }
 
 /// Keeps nodes from deleting unassigned copies of the partition. The operator accepted this loss,
 /// so health does not report it.
-fn accepted_loss(partition: &Partition, own: NodeId) -> RiskyElection {
+fn accepted_loss(partition: &Partition, local_node: NodeId) -> RiskyElection {
     RiskyElection {
         risk: Risk::NoEligibleLog,
-        leader: own,
+        leader: local_node,
         leader_epoch: partition.leader_epoch,
         absent: partition.replicas.clone(),
         at: RiskyElection::ACKNOWLEDGED,
     }
 }
 
-fn shrink(before: &Partition, own: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
+/// The partition with only its surviving replicas, no leader, and raised epochs.
+fn shrink(before: &Partition, local_node: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
     let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| survivors.contains(id)).collect()
     };
     let mut replicas = surviving(&before.replicas);
     if replicas.is_empty() {
-        replicas.push(own);
+        replicas.push(local_node);
     }
     let elr = match replicas.len() {
         1 => replicas.clone(),

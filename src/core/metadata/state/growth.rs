@@ -35,9 +35,9 @@ pub(super) fn add_partitions(
         {
             continue;
         }
-        let mut own = state.configs(&resource).cloned().unwrap_or_default();
-        own.insert(GROWTH_CONFIG.into(), Growth { former_count: item.first, at }.value(&earlier));
-        configs::store(state, &resource, own, delta);
+        let mut topic_configs = state.configs(&resource).cloned().unwrap_or_default();
+        topic_configs.insert(GROWTH_CONFIG.into(), Growth { former_count: item.first, at }.value(&earlier));
+        configs::store(state, &resource, topic_configs, delta);
     }
     outcomes
 }

@@ -12,7 +12,7 @@ use super::response::{Refusal, RefusalKind};
 use super::sweep;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
 /// Applies a leader's ISR changes (KIP-497). Each partition succeeds or fails by itself.
@@ -114,8 +114,8 @@ fn check_members(
     if let Some(non_replica) = members.iter().find(|id| !partition.replicas.contains(id)) {
         return refuse(format!("broker {non_replica} of the new ISR is not a replica"));
     }
-    if let Some(both) = change.lost.iter().find(|id| members.contains(id)) {
-        return refuse(format!("broker {both} cannot be in sync and lack committed records"));
+    if let Some(conflicting) = change.lost.iter().find(|id| members.contains(id)) {
+        return refuse(format!("broker {conflicting} cannot be in sync and lack committed records"));
     }
     match change.recovery {
         LeaderRecoveryState::Recovering if members.len() > 1 => {
@@ -169,8 +169,8 @@ pub(super) fn replicas_failed(
         return command.partitions.iter().map(|_| Err(refusal.clone())).collect();
     }
     let statuses = BrokerStatuses::of(state);
-    let fail = |at: &(TopicId, PartitionIndex)| {
-        fail_one(state, &statuses, (id, command.usable), *at, delta)
+    let fail = |partition_id: &PartitionId| {
+        fail_one(state, &statuses, (id, command.usable), *partition_id, delta)
     };
     command.partitions.iter().map(fail).collect()
 }
@@ -179,7 +179,7 @@ fn fail_one(
     state: &mut State,
     statuses: &BrokerStatuses,
     (id, usable): (NodeId, bool),
-    (topic_id, index): (TopicId, PartitionIndex),
+    PartitionId { topic_id, partition: index }: PartitionId,
     delta: &mut Delta,
 ) -> Result<(), Refusal> {
     let (topic, before) = sweep::by_id(state, topic_id, index)?;

@@ -1,6 +1,6 @@
-//! Moves leadership away from broken links, also those to the bucket. Links between nodes are the
-//! controller's knowledge, and not stored. The moves are logged, so their fields' order is a
-//! format.
+//! Moves leadership away from nodes with broken network links, to other nodes or to the bucket. The
+//! controller keeps the links between nodes only in memory. The moves are stored in the Raft log,
+//! so their fields' order is a format.
 
 use super::configs::tier;
 use super::delta::Delta;
@@ -36,16 +36,17 @@ impl LeaderMove {
     pub(super) fn new(
         topic_id: TopicId,
         partition: PartitionIndex,
-        now: &Partition,
+        current: &Partition,
         leader: NodeId,
     ) -> Self {
-        Self { topic_id, partition, partition_epoch: now.partition_epoch, leader }
+        Self { topic_id, partition, partition_epoch: current.partition_epoch, leader }
     }
 }
 
 impl Links {
-    pub fn cut(&mut self, one: NodeId, other: NodeId) {
-        let pair = (one.min(other), one.max(other));
+    /// Records that the direct link between two nodes is broken, so that they use a relay.
+    pub fn cut(&mut self, first: NodeId, second: NodeId) {
+        let pair = (first.min(second), first.max(second));
         if let Err(at) = self.relayed.binary_search(&pair) {
             self.relayed.insert(at, pair);
         }
@@ -56,12 +57,12 @@ impl Links {
     }
 
     /// Whether the link is broken in either direction.
-    pub fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
-        self.relayed.binary_search(&(one.min(other), one.max(other))).is_ok()
+    pub fn is_cut(&self, first: NodeId, second: NodeId) -> bool {
+        self.relayed.binary_search(&(first.min(second), first.max(second))).is_ok()
     }
 
     /// How many in-sync replicas `node` reaches directly, itself included.
-    fn reach(&self, node: NodeId, partition: &Partition) -> usize {
+    fn reachable_count(&self, node: NodeId, partition: &Partition) -> usize {
         partition.isr.iter().filter(|other| !self.is_cut(node, **other)).count()
     }
 
@@ -74,33 +75,33 @@ impl Links {
         partition: &Partition,
         leader: NodeId,
     ) -> Option<NodeId> {
-        let better_linked = |node| self.better_linked(state, topic, partition, node);
-        better_linked(leader).or_else(|| {
+        let better_connected = |node| self.better_connected(state, topic, partition, node);
+        better_connected(leader).or_else(|| {
             let uploads = || tier::uses_bucket(state, &topic.name);
             (state.bucket().is_cut_off(leader) && uploads()).then_some(())?;
             candidates(state, partition)
-                .find(|node| !state.bucket().is_cut_off(*node) && better_linked(*node).is_none())
+                .find(|node| !state.bucket().is_cut_off(*node) && better_connected(*node).is_none())
         })
     }
 
     /// An in-sync replica that could commit without a relay, if `leader` could not. That replica
     /// never has a better one in turn, so leadership does not move back and forth.
-    fn better_linked(
+    fn better_connected(
         &self,
         state: &State,
         topic: &Topic,
         partition: &Partition,
         leader: NodeId,
     ) -> Option<NodeId> {
-        let reach = self.reach(leader, partition);
-        if reach == partition.isr.len() {
+        let reachable_count = self.reachable_count(leader, partition);
+        if reachable_count == partition.isr.len() {
             return None;
         }
         let needed = state.insync_replicas_min(&topic.name, partition).max(2);
-        let able = candidates(state, partition)
-            .filter(|node| reach < needed && self.reach(*node, partition) >= needed);
+        let connected = candidates(state, partition)
+            .filter(|node| reachable_count < needed && self.reachable_count(*node, partition) >= needed);
         // The first of the best wins, which spreads the leaders as the replica order does.
-        able.min_by_key(|node| std::cmp::Reverse(self.reach(*node, partition)))
+        connected.min_by_key(|node| std::cmp::Reverse(self.reachable_count(*node, partition)))
     }
 
     /// The moves that are due, as many as fit into one entry.
@@ -126,22 +127,22 @@ fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = Node
 /// Applies the moves. Those whose partition has changed since are skipped.
 pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
-    for one in moves {
-        let Ok((topic, before)) = sweep::by_id(state, one.topic_id, one.partition) else {
+    for leader_move in moves {
+        let Ok((topic, before)) = sweep::by_id(state, leader_move.topic_id, leader_move.partition) else {
             continue;
         };
-        let is_current = before.partition_epoch == one.partition_epoch;
-        if !is_current || !before.isr.contains(&one.leader) || !statuses.is_active(one.leader) {
+        let is_current = before.partition_epoch == leader_move.partition_epoch;
+        if !is_current || !before.isr.contains(&leader_move.leader) || !statuses.is_active(leader_move.leader) {
             continue;
         }
-        let mut next = Partition { leader: Some(one.leader), ..before.clone() };
+        let mut next = Partition { leader: Some(leader_move.leader), ..before.clone() };
         let config = sweep::shared_config(state, &topic.name);
-        if sweep::election(&config, &statuses).of(topic.id, one.partition).settle(
+        if sweep::election(&config, &statuses).of(topic.id, leader_move.partition).settle(
             &mut next,
             &before,
             &[],
         ) {
-            sweep::put(state, delta, &topic, vec![(one.partition, next)]);
+            sweep::put(state, delta, &topic, vec![(leader_move.partition, next)]);
         }
     }
 }

@@ -248,7 +248,7 @@ impl State {
     }
 
     /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its
-    /// storage is unfit.
+    /// storage is slow or has failed.
     pub fn is_avoided(&self, id: NodeId) -> bool {
         self.broker_flags(id).is_draining()
             || super::configs::condition::Condition::of(self, id).is_some()

@@ -47,11 +47,11 @@ pub(super) fn end(
         return;
     }
     let resource = ConfigResource::Topic(topic.name.clone());
-    let mut own = state.configs(&resource).cloned().unwrap_or_default();
+    let mut topic_configs = state.configs(&resource).cloned().unwrap_or_default();
     if kept.is_empty() {
-        own.remove(MOVE_THROTTLES.name);
+        topic_configs.remove(MOVE_THROTTLES.name);
     } else {
-        own.insert(MOVE_THROTTLES.name.to_owned(), kept.join(","));
+        topic_configs.insert(MOVE_THROTTLES.name.to_owned(), kept.join(","));
     }
-    configs::store(state, &resource, own, delta);
+    configs::store(state, &resource, topic_configs, delta);
 }

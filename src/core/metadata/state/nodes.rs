@@ -24,9 +24,9 @@ pub(super) fn admit(
     if directory.is_zero() {
         return refuse(RefusalKind::InvalidRequest, "the data directory has no id".to_owned());
     }
-    if let Some(known) = state.nodes.by_directory(directory) {
-        let id = known_again(known, wanted)?;
-        reached_at(state, id, &rpc, delta);
+    if let Some(existing) = state.nodes.by_directory(directory) {
+        let id = check_readmission(existing, wanted)?;
+        update_rpc_address(state, id, &rpc, delta);
         return Ok(id);
     }
     let present = state.nodes().filter(|node| !node.removed).count();
@@ -43,7 +43,7 @@ pub(super) fn admit(
         );
     }
     let id = match wanted {
-        Some(id) => check_wanted(state, id)?,
+        Some(id) => check_requested_id(state, id)?,
         None => state.nodes.next_id(),
     };
     let node = Node { id, directory, rpc, admitted_at: now, removed: false };
@@ -53,7 +53,7 @@ pub(super) fn admit(
 }
 
 /// Records a node's rpc address. The latest admission or registration decides it.
-pub(super) fn reached_at(state: &mut State, id: NodeId, rpc: &str, delta: &mut Delta) {
+pub(super) fn update_rpc_address(state: &mut State, id: NodeId, rpc: &str, delta: &mut Delta) {
     let Some(node) = state.node(id).filter(|node| node.rpc != rpc) else { return };
     let moved = Node { rpc: rpc.to_owned(), ..Node::clone(node) };
     state.nodes.update(moved);
@@ -64,7 +64,7 @@ fn refuse<T>(kind: RefusalKind, message: String) -> Result<T, Refusal> {
     Err(Refusal::new(kind, message))
 }
 
-fn known_again(node: &Node, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
+fn check_readmission(node: &Node, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
     let id = node.id;
     if node.removed {
         return Err(removed(id));
@@ -81,7 +81,7 @@ fn known_again(node: &Node, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
     }
 }
 
-fn check_wanted(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
+fn check_requested_id(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
     if id.0 < 0 {
         return refuse(RefusalKind::InvalidRequest, format!("node id {id} is negative"));
     }
@@ -165,20 +165,20 @@ pub(super) fn unregister(
         );
     };
     let node = Node { removed: true, ..Node::clone(node) };
-    let held: usize = (state.topics())
-        .map(|topic| topic.partitions().filter(|(_, p)| p.replicas.contains(&id)).count())
+    let replica_count: usize = (state.topics())
+        .map(|topic| topic.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count())
         .sum();
-    if held > 0 {
+    if replica_count > 0 {
         return refuse(
             RefusalKind::PolicyViolation,
             format!(
-                "node {id} still holds replicas of {held} partitions: `purlin node remove {id}` \
+                "node {id} still holds replicas of {replica_count} partitions: `purlin node remove {id}` \
                  moves them away first"
             ),
         );
     }
-    let others = state.brokers().any(|broker| broker.id != id && broker.is_active());
-    if state.is_active(id) && !others {
+    let has_other_active = state.brokers().any(|broker| broker.id != id && broker.is_active());
+    if state.is_active(id) && !has_other_active {
         return refuse(
             RefusalKind::PolicyViolation,
             format!("node {id} is the only one that is active; without it there is no cluster"),

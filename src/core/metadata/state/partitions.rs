@@ -3,7 +3,7 @@
 //! A topic's partition count only grows. Every new partition needs a replica on an active broker,
 //! so that it starts with a leader.
 
-use super::capacity::Load;
+use super::capacity::ReplicaCounts;
 use super::command::{CreatePartitions, MorePartitions};
 use super::delta::Delta;
 use super::election::{self, BrokerStatuses};
@@ -26,17 +26,17 @@ pub(super) fn create(
 ) -> Vec<TopicResult<()>> {
     let mut copy = state.clone();
     let mut changes = Delta::default();
-    let mut load = Load::default();
-    let mut seen: BTreeMap<String, usize> = BTreeMap::new();
+    let mut load = ReplicaCounts::default();
+    let mut name_counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
-        *seen.entry(topic.name.clone()).or_default() += 1;
+        *name_counts.entry(topic.name.clone()).or_default() += 1;
     }
     let results = command
         .topics
         .into_iter()
         .map(|more| {
             let name = more.name.clone();
-            let outcome = if seen.get(&name).is_some_and(|count| *count > 1) {
+            let outcome = if name_counts.get(&name).is_some_and(|count| *count > 1) {
                 Err(Refusal::new(RefusalKind::InvalidRequest, "Duplicate topic name."))
             } else {
                 create_one(&mut copy, &mut load, more, &mut changes)
@@ -53,7 +53,7 @@ pub(super) fn create(
 
 fn create_one(
     state: &mut State,
-    load: &mut Load,
+    load: &mut ReplicaCounts,
     more: MorePartitions,
     delta: &mut Delta,
 ) -> Result<(), Refusal> {
@@ -86,7 +86,7 @@ pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, de
 
 fn added_partitions(
     state: &State,
-    load: &mut Load,
+    load: &mut ReplicaCounts,
     topic: &Topic,
     more: &MorePartitions,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -117,14 +117,14 @@ fn added_partitions(
     match &more.assignments {
         Some(assignments) => assigned(state, assignments, additional, current, factor),
         None => {
-            let wanted = PlacementRequest {
+            let request = PlacementRequest {
                 topic: &more.name,
                 id: topic.id,
                 first: current,
                 count: additional,
                 factor,
             };
-            placed(state, load, &wanted)
+            place_new(state, load, &request)
         }
     }
 }
@@ -139,10 +139,10 @@ pub(super) struct PlacementRequest<'a> {
 }
 
 /// New partitions on replicas chosen by the topic's id, leaving out nodes that are too full.
-pub(super) fn placed(
+pub(super) fn place_new(
     state: &State,
-    load: &mut Load,
-    wanted: &PlacementRequest<'_>,
+    load: &mut ReplicaCounts,
+    request: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let mut candidates = Candidate::all(state);
     let cordoned =
@@ -150,40 +150,40 @@ pub(super) fn placed(
     let registered = candidates.len();
     candidates.retain(|node| !state.broker_flags(node.id).is_cordoned());
     if let Some(id) =
-        cordoned.filter(|_| (candidates.len() + 1..=registered).contains(&wanted.factor))
+        cordoned.filter(|_| (candidates.len() + 1..=registered).contains(&request.factor))
     {
         let message = format!(
             "a replication factor of {} is out of reach: {}",
-            wanted.factor,
+            request.factor,
             cordon_advice(id)
         );
         return Err(Refusal::new(RefusalKind::InvalidReplicationFactor, message));
     }
     loop {
-        let partitions = placed_on(state, &candidates, wanted)?;
-        let overloaded = load.overloaded(state, wanted.topic, &partitions);
+        let partitions = place_on(state, &candidates, request)?;
+        let overloaded = load.overloaded(state, request.topic, &partitions);
         let Some(refusal) = overloaded.values().next() else { return Ok(partitions) };
         candidates.retain(|node| {
             !overloaded.contains_key(&node.id)
                 && state.is_active(node.id)
                 && !state.broker_flags(node.id).is_draining()
         });
-        if candidates.len() < wanted.factor {
+        if candidates.len() < request.factor {
             return Err(refusal.clone());
         }
     }
 }
 
-fn placed_on(
+fn place_on(
     state: &State,
     candidates: &[Candidate],
     &PlacementRequest { id, first, count, factor, .. }: &PlacementRequest<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let statuses = BrokerStatuses::of(state);
     // Old entries are placed while they are applied, so earlier versions keep their placement.
-    let is_racked = state.metadata_version().supports(Feature::RackSpread)
+    let spreads_over_racks = state.metadata_version().supports(Feature::RackSpread)
         && candidates.iter().any(|node| node.rack.is_some());
-    let earlier: Option<Vec<Vec<NodeId>>> = is_racked.then(|| {
+    let earlier: Option<Vec<Vec<NodeId>>> = spreads_over_racks.then(|| {
         let partitions = state.topic_by_id(id).into_iter().flat_map(|topic| topic.partitions());
         partitions.take(first).map(|(_, partition)| partition.target()).collect()
     });

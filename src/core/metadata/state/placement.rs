@@ -1,13 +1,14 @@
 //! Chooses the brokers for the replicas of new partitions.
 //!
-//! Racks are laid out in turn, and within each rack its brokers; a partition takes as many in a
-//! row as it needs, and each next partition starts one further. So leaders and replicas spread
-//! evenly, and the replicas of one partition lie in different racks while there are enough.
-//! Where the first partition starts is decided by the topic's id, which is random, so that topics
-//! with one partition do not all land on the same broker.
+//! The brokers form a ring in which the racks alternate. A partition takes as many consecutive
+//! brokers as it needs, and each next partition starts one further. So leaders and replicas spread
+//! evenly, and the replicas of one partition lie in different racks while there are enough. Where
+//! the first partition starts is decided by the topic's id, which is random, so that topics with
+//! one partition do not all land on the same broker.
 //!
-//! If the disks differ in size, or one has passed its threshold, [`Weighted`] chooses instead.
-//! Otherwise [`Even`] does in a cluster with several racks, from metadata version 12 on.
+//! If the disks differ in size, or one has passed its threshold, [`WeightedPlacement`] chooses
+//! instead. Otherwise [`EvenPlacement`] does in a cluster with several racks, from metadata version
+//! 12 on.
 //!
 //! Invariant: the same brokers, counts and seed give the same placement on every node.
 
@@ -17,7 +18,7 @@ use super::model::{Broker, State};
 use super::rebalance::shares;
 use super::record_format::fingerprint;
 use super::response::{Refusal, RefusalKind};
-use even::Even;
+use even::EvenPlacement;
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,8 +75,8 @@ pub(super) fn place(
     // Drained brokers should not lead, so they come after the others. Brokers that are not active
     // come last, because they cannot copy anything now.
     let ring = |active: bool, draining: bool| {
-        let of = |c: &&Candidate| c.active == active && c.draining == draining;
-        interleave(candidates.iter().filter(of))
+        let has_status = |broker: &&Candidate| broker.active == active && broker.draining == draining;
+        interleave(candidates.iter().filter(has_status))
     };
     let mut active = ring(true, false);
     let mut draining = ring(true, true);
@@ -85,9 +86,9 @@ pub(super) fn place(
     let fenced = [ring(false, false), ring(false, true)].concat();
     let offset = usize::try_from(seed % (active.len() as u64)).unwrap_or(0);
     let seed = seed.wrapping_add(first as u64);
-    let mut weighted = Weighted::new(&active, seed);
+    let mut weighted = WeightedPlacement::new(&active, seed);
     let earlier = earlier.filter(|_| weighted.is_none());
-    let mut even = earlier.and_then(|earlier| Even::new(&active, seed, earlier));
+    let mut even = earlier.and_then(|earlier| EvenPlacement::new(&active, seed, earlier));
     let layout: Vec<Vec<NodeId>> = (first..first + count)
         .map(|partition| {
             let start = offset + partition;
@@ -113,10 +114,11 @@ pub(super) fn place(
 }
 
 /// Stride scheduling: each replica delays its broker's next turn in inverse proportion to the size
-/// of its disk. Racks come first, and crowded disks last.
-struct Weighted<'a>(Vec<Turn<'a>>);
+/// of its disk. Spreading over racks has priority, and disks above their threshold are chosen last.
+struct WeightedPlacement<'a>(Vec<StrideState<'a>>);
 
-struct Turn<'a> {
+/// One broker's state in stride scheduling.
+struct StrideState<'a> {
     candidate: &'a Candidate,
     seed: u64,
     stride: u64,
@@ -124,21 +126,21 @@ struct Turn<'a> {
     leaders: u64,
 }
 
-impl Turn<'_> {
+impl StrideState<'_> {
     /// Spreads topics that have few partitions, and varies which brokers share a partition.
     fn jitter(&self) -> u64 {
         fingerprint(&self.seed.to_le_bytes(), &self.replicas.to_le_bytes()) % self.stride
     }
 }
 
-impl<'a> Weighted<'a> {
+impl<'a> WeightedPlacement<'a> {
     /// Returns `None` if the disks are all alike, so that weights would change nothing.
     fn new(ring: &[&'a Candidate], seed: u64) -> Option<Self> {
         let shares = shares(ring.iter().map(|candidate| (candidate.id, candidate.disk_bytes)));
         if shares.is_empty() && ring.windows(2).all(|pair| pair[0].crowded == pair[1].crowded) {
             return None;
         }
-        let turn = |candidate: &&'a Candidate| Turn {
+        let turn = |candidate: &&'a Candidate| StrideState {
             candidate,
             seed: fingerprint(&seed.to_le_bytes(), &candidate.id.0.to_le_bytes()),
             stride: (1 << 30) / shares.get(&candidate.id).copied().unwrap_or(1),
@@ -150,8 +152,8 @@ impl<'a> Weighted<'a> {
 
     /// Up to `count` replicas of the next partition.
     fn next(&mut self, count: usize) -> Vec<NodeId> {
-        let due = |turn: &Turn<'_>| turn.replicas * turn.stride + turn.jitter();
-        self.0.sort_by_cached_key(|turn| (turn.candidate.crowded, due(turn)));
+        let virtual_time = |turn: &StrideState<'_>| turn.replicas * turn.stride + turn.jitter();
+        self.0.sort_by_cached_key(|turn| (turn.candidate.crowded, virtual_time(turn)));
         let mut chosen = spread(self.0.iter().map(|turn| turn.candidate).collect(), count);
         let mut turns: Vec<_> =
             self.0.iter_mut().filter(|turn| chosen.contains(&turn.candidate.id)).collect();
@@ -171,7 +173,7 @@ fn spread(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
     let mut chosen = Vec::with_capacity(count.min(candidates.len()));
     while chosen.len() < count {
         let uses = |candidate: &&Candidate| used.get(&candidate.rack.as_deref()).copied();
-        let Some((at, _)) = candidates.iter().enumerate().min_by_key(|(_, c)| uses(c)) else {
+        let Some((at, _)) = candidates.iter().enumerate().min_by_key(|(_, broker)| uses(broker)) else {
             break;
         };
         let candidate = candidates.remove(at);
@@ -181,7 +183,7 @@ fn spread(mut candidates: Vec<&Candidate>, count: usize) -> Vec<NodeId> {
     chosen
 }
 
-/// All of `ring` from `start` on, its first in place and the rest turned by `shift`.
+/// All of `ring`, beginning at `start`. The brokers after the first are rotated by `shift`.
 fn rotation<'a>(ring: &[&'a Candidate], start: usize, shift: usize) -> Vec<&'a Candidate> {
     let len = ring.len();
     let others = len.saturating_sub(1).max(1);
@@ -189,7 +191,7 @@ fn rotation<'a>(ring: &[&'a Candidate], start: usize, shift: usize) -> Vec<&'a C
     (0..len).map(|step| ring[(start + step_to(step)) % len]).collect()
 }
 
-/// One broker of each rack in turn, until all are placed. Brokers without a rack form one.
+/// One broker of each rack in turn, until all are placed. Brokers without a rack count as one rack.
 fn interleave<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Vec<&'a Candidate> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Candidate>> = BTreeMap::new();
     for candidate in candidates {
@@ -306,7 +308,7 @@ mod tests {
         let all: Vec<Vec<NodeId>> =
             (0..600).flat_map(|seed| created(&candidates, seed, 1, 3)).collect();
         let replicas = count_by_broker(all.iter().flatten().copied());
-        let near = |(count, due): (&usize, usize)| count.abs_diff(due) <= 35;
+        let near = |(count, virtual_time): (&usize, usize)| count.abs_diff(virtual_time) <= 35;
         assert!(replicas.iter().zip([200, 200, 200, 300, 300, 600]).all(near), "{replicas:?}");
         let leaders = count_by_broker(all.iter().map(|ids| ids[0]));
         assert!(leaders.iter().zip([100; 6]).all(near), "{leaders:?}");
@@ -402,7 +404,7 @@ mod tests {
         for seed in 0..20 {
             let placed = place(&with_disks(&[200, 200, 100, 100]), seed, 0, 60, 2).unwrap();
             let counts = count_by_broker(placed.iter().flatten().copied());
-            let near = |(count, due): (&usize, usize)| count.abs_diff(due) <= 1;
+            let near = |(count, virtual_time): (&usize, usize)| count.abs_diff(virtual_time) <= 1;
             assert!(counts.iter().zip([40, 40, 20, 20]).all(near), "seed {seed}: {counts:?}");
             let leaders = count_by_broker(placed.iter().map(|ids| ids[0]));
             assert!(leaders.iter().all(|count| (11..=19).contains(count)), "{leaders:?}");

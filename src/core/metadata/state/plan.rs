@@ -89,18 +89,18 @@ impl Layout {
     }
 }
 
-/// How much each broker holds, of each topic and in all, as the plan goes on.
+/// The replicas on each broker, by topic and in total, updated as the plan grows.
 #[derive(Debug, Default)]
-struct Load<'a> {
-    topics: BTreeMap<&'a str, Counts>,
-    total: Counts,
+struct ClusterLoad<'a> {
+    topics: BTreeMap<&'a str, BrokerCounts>,
+    total: BrokerCounts,
     weights: &'a [DiskWeight],
 }
 
-impl<'a> Load<'a> {
+impl<'a> ClusterLoad<'a> {
     fn of(layout: &'a Layout, weights: &'a [DiskWeight]) -> Self {
         let mut load = Self { weights, ..Self::default() };
-        layout.partitions.iter().for_each(|one| load.add(&one.topic, &one.replicas));
+        layout.partitions.iter().for_each(|partition| load.add(&partition.topic, &partition.replicas));
         load
     }
 
@@ -109,24 +109,24 @@ impl<'a> Load<'a> {
         self.total.add(replicas);
     }
 
-    fn take(&mut self, topic: &'a str, replicas: &[NodeId]) {
-        self.topics.entry(topic).or_default().take(replicas);
-        self.total.take(replicas);
+    fn subtract(&mut self, topic: &'a str, replicas: &[NodeId]) {
+        self.topics.entry(topic).or_default().subtract(replicas);
+        self.total.subtract(replicas);
     }
 
     /// A count for the topic, then for all topics: the topic's own spread matters most.
-    fn count(&self, topic: &str, count: impl Fn(&Counts) -> usize) -> (usize, usize) {
+    fn count(&self, topic: &str, count: impl Fn(&BrokerCounts) -> usize) -> (usize, usize) {
         (self.topics.get(topic).map_or(0, &count), count(&self.total))
     }
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct BrokerCounts {
     replicas: BTreeMap<NodeId, usize>,
     preferred: BTreeMap<NodeId, usize>,
 }
 
-impl Counts {
+impl BrokerCounts {
     fn add(&mut self, replicas: &[NodeId]) {
         for id in replicas {
             *self.replicas.entry(*id).or_default() += 1;
@@ -136,7 +136,7 @@ impl Counts {
         }
     }
 
-    fn take(&mut self, replicas: &[NodeId]) {
+    fn subtract(&mut self, replicas: &[NodeId]) {
         for id in replicas {
             self.replicas.entry(*id).and_modify(|count| *count = count.saturating_sub(1));
         }
@@ -158,12 +158,12 @@ impl Counts {
 fn rank(
     broker: &LayoutBroker,
     topic: &str,
-    beside: &[NodeId],
+    other_replicas: &[NodeId],
     layout: &Layout,
-    load: &Load<'_>,
+    load: &ClusterLoad<'_>,
 ) -> impl Ord + use<> {
     let rack = |id: &NodeId| layout.broker(*id).and_then(|other| other.rack.as_deref());
-    let same_rack = beside.iter().filter(|id| rack(id) == broker.rack.as_deref()).count();
+    let same_rack = other_replicas.iter().filter(|id| rack(id) == broker.rack.as_deref()).count();
     let weight = load.weights.iter().find(|weight| weight.node == broker.id);
     // A node that joined after the weights were read counts as the largest.
     let largest = || load.weights.iter().map(|weight| weight.share).max().unwrap_or(1);
@@ -189,15 +189,15 @@ pub fn plan_preferred_leaders(
     let mut counts: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for (_, partition) in state.topics().flat_map(Topic::partitions) {
         if let Some(preferred) = partition.replicas.first() {
-            let (all, elsewhere) = counts.entry(*preferred).or_default();
+            let (all, led_by_others) = counts.entry(*preferred).or_default();
             *all += 1;
-            *elsewhere += u64::from(partition.leader != Some(*preferred));
+            *led_by_others += u64::from(partition.leader != Some(*preferred));
         }
     }
     let may_lead = |id: NodeId| state.is_active(id) && !state.is_avoided(id);
-    counts.retain(|id, (all, elsewhere)| {
-        *elsewhere > 0
-            && *elsewhere * 100 > u64::from(imbalance_percent_max) * *all
+    counts.retain(|id, (all, led_by_others)| {
+        *led_by_others > 0
+            && *led_by_others * 100 > u64::from(imbalance_percent_max) * *all
             && may_lead(*id)
     });
     let due = |partition: &Partition| {
@@ -240,8 +240,9 @@ pub(crate) fn plan_grown_leaders(
 
 /// Reassignments that give all partitions of the named topics (of every topic: `None`) this many
 /// replicas. Replicas that are there stay as far as they can, those in sync first; new ones spread
-/// over racks, then by load. The preferred leaders of what changes spread over its replicas, so
-/// that a cluster that grew is used. Partitions that have that many replicas already are left out.
+/// over racks, then by load. The preferred leaders of the changed partitions spread over their
+/// replicas, so that a cluster that grew is used. Partitions that have that many replicas already
+/// are left out.
 ///
 /// # Errors
 /// When there are too few brokers, a topic is not known, or a reassignment is under way.
@@ -281,7 +282,7 @@ pub fn plan_weighted_replication_factor(
     let named = |partition: &&LayoutPartition| {
         topics.is_none_or(|topics| topics.contains(&partition.topic))
     };
-    let mut load = Load::of(layout, weights);
+    let mut load = ClusterLoad::of(layout, weights);
     let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
     let mut items = Vec::new();
     for partition in &layout.partitions {
@@ -304,9 +305,9 @@ pub fn plan_weighted_replication_factor(
     }
     let targets = layout.partitions.iter().zip(balance_leaders(&layout.brokers, &items));
     let changed = targets.zip(&items).filter(|(_, item)| !item.fixed);
-    let reassignment = |((one, replicas), _): ((&LayoutPartition, _), _)| Reassignment {
-        topic: one.topic.clone(),
-        partition: one.partition,
+    let reassignment = |((partition, replicas), _): ((&LayoutPartition, _), _)| Reassignment {
+        topic: partition.topic.clone(),
+        partition: partition.partition,
         replicas: Some(replicas),
     };
     Ok(changed.map(reassignment).collect())
@@ -317,21 +318,21 @@ fn resized<'a>(
     layout: &Layout,
     partition: &'a LayoutPartition,
     factor: usize,
-    load: &mut Load<'a>,
+    load: &mut ClusterLoad<'a>,
 ) -> Vec<NodeId> {
     let topic = partition.topic.as_str();
-    load.take(topic, &partition.replicas);
+    load.subtract(topic, &partition.replicas);
     let mut replicas = partition.replicas.clone();
     while replicas.len() > factor {
         let worst = |id: &&NodeId| {
             let others: Vec<NodeId> =
                 replicas.iter().copied().filter(|other| other != *id).collect();
-            let suits =
+            let broker_rank =
                 layout.broker(**id).map(|broker| rank(broker, topic, &others, layout, load));
             let leads = partition.leader == Some(**id);
             // The greatest is dropped: a follower, first one out of sync, then an unregistered one,
             // then the one with the worst rank.
-            (!leads, !partition.isr.contains(id), suits.is_none(), suits)
+            (!leads, !partition.isr.contains(id), broker_rank.is_none(), broker_rank)
         };
         let Some(worst) = replicas.iter().max_by_key(worst).copied() else { break };
         replicas.retain(|id| *id != worst);
@@ -363,7 +364,7 @@ fn resized<'a>(
 /// leader to copy from, or no other active broker. Nothing is planned then.
 pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, Vec<Refusal>> {
     removal::plan(layout, &[], node, &|_| false)
-        .map_err(|obstacles| obstacles.iter().map(|obstacle| obstacle.refusal(node)).collect())
+        .map_err(|blockers| blockers.iter().map(|blocker| blocker.refusal(node)).collect())
 }
 
 #[cfg(test)]

@@ -47,8 +47,11 @@ pub(crate) enum Extension {
     MoveLeaders(Vec<LeaderMove>),
     Bucket(bucket::Change),
     Mirror(super::mirror::Change),
+    /// This node has committed entries that the cluster has lost.
     Diverged(NodeId),
+    /// New partitions, with the time at which they were added.
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
+    /// A proposal with the leadership transfers that it may make.
     Cleared(ApprovedTransfers, Box<Proposal>),
     /// New topics, with the target of each one's replication factor.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
@@ -218,13 +221,13 @@ impl<'de> Visitor<'de> for ProposalVisitor {
         if index == EXTENSION_INDEX {
             let extension = body.newtype_variant()?;
             // Configs and disk reports stay readable, because a node gets those before it is ready.
-            let is_early = matches!(
+            let precedes_readiness = matches!(
                 extension,
                 Extension::SetConfigs(_)
                     | Extension::Rebalance(rebalance::Change::Heal(_))
                     | Extension::Cleared(..)
             );
-            if Mutant::ExtensionsUndecodable.is_active() && !is_early {
+            if Mutant::ExtensionsUndecodable.is_active() && !precedes_readiness {
                 return Err(serde::de::Error::custom("unknown command"));
             }
             return Ok(Proposal::Extension(extension));

@@ -7,7 +7,7 @@
 //! Invariant: no phase leaves fewer replicas that hold what was committed than an acknowledgement
 //! needs, unless there were fewer before.
 
-use super::capacity::Load;
+use super::capacity::ReplicaCounts;
 use super::command::{AlterReassignments, Reassignment};
 use super::delta::Delta;
 use super::election::{self, BrokerStatuses, Election};
@@ -26,23 +26,23 @@ pub(super) fn alter(
 ) -> Vec<Result<(), Refusal>> {
     let statuses = BrokerStatuses::of(state);
     let mut under_way = state.reassignments().count();
-    let allow = command.allow_replication_factor_change;
-    let mut load = Load::default();
-    let mut alter = |wanted: Reassignment| {
-        let (topic, before) = sweep::by_name(state, &wanted.topic, wanted.partition)?;
+    let allows_factor_change = command.allow_replication_factor_change;
+    let mut load = ReplicaCounts::default();
+    let mut alter = |request: Reassignment| {
+        let (topic, before) = sweep::by_name(state, &request.topic, request.partition)?;
         let config = sweep::shared_config(state, &topic.name);
-        let election = sweep::election(&config, &statuses).of(topic.id, wanted.partition);
-        let mut next = match &wanted.replicas {
+        let election = sweep::election(&config, &statuses).of(topic.id, request.partition);
+        let mut next = match &request.replicas {
             None => cancelled(&before)?,
             Some(replicas) => {
                 check_assignment(state, replicas, &before.replicas, None)?;
-                started(&before, replicas, allow)?
+                started(&before, replicas, allows_factor_change)?
             }
         };
-        check_enough(&election, &next, &before)?;
+        check_enough_copies(&election, &next, &before)?;
         // A topic gets the replicas that it lacks, whatever the limit.
         if !topic.may_grow(&before, state.metadata_version()) {
-            load.check_move(state, &wanted.topic, &before, &next)?;
+            load.check_move(state, &request.topic, &before, &next)?;
         }
         let changed = election.settle(&mut next, &before, &[]);
         // A cancellation drops the added replicas at once, and one of them may lead by now.
@@ -56,8 +56,8 @@ pub(super) fn alter(
         }
         under_way = under_way.saturating_add_signed(moves.into());
         if changed {
-            load.moved(&before.replicas, &next.replicas);
-            sweep::put(state, delta, &topic, vec![(wanted.partition, next)]);
+            load.record_move(&before.replicas, &next.replicas);
+            sweep::put(state, delta, &topic, vec![(request.partition, next)]);
         }
         Ok(())
     };
@@ -95,11 +95,11 @@ fn cancelled(before: &Partition) -> Result<Partition, Refusal> {
     Ok(with_replicas(before, replicas, Vec::new(), Vec::new()))
 }
 
-/// The partition on its way to `target`. A reassignment that is under way is replaced: the replicas
-/// that it added and that `target` lacks are dropped at once.
-fn started(before: &Partition, target: &[NodeId], allow: bool) -> Result<Partition, Refusal> {
+/// The partition with a reassignment to `target` started. A reassignment that is under way is
+/// replaced: the replicas that it added and that `target` lacks are dropped at once.
+fn started(before: &Partition, target: &[NodeId], allows_factor_change: bool) -> Result<Partition, Refusal> {
     let original = original(before);
-    if !allow && original.len() != target.len() {
+    if !allows_factor_change && original.len() != target.len() {
         return Err(Refusal::new(
             RefusalKind::InvalidReplicationFactor,
             format!(
@@ -109,8 +109,8 @@ fn started(before: &Partition, target: &[NodeId], allow: bool) -> Result<Partiti
             ),
         ));
     }
-    let without = |these: &[NodeId], those: &[NodeId]| -> Vec<NodeId> {
-        these.iter().copied().filter(|id| !those.contains(id)).collect()
+    let without = |nodes: &[NodeId], excluded: &[NodeId]| -> Vec<NodeId> {
+        nodes.iter().copied().filter(|id| !excluded.contains(id)).collect()
     };
     let adding = without(target, &original);
     let removing = without(&original, target);
@@ -130,7 +130,7 @@ fn with_replicas(
 }
 
 /// Refuses a change that at once drops replicas on which the committed records depend.
-fn check_enough(
+fn check_enough_copies(
     election: &Election<'_>,
     next: &Partition,
     before: &Partition,

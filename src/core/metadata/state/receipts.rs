@@ -14,8 +14,8 @@ const TOPICS_MAX: usize = 10_000;
 /// The latest receipt of each topic.
 pub type Receipts = BTreeMap<TopicId, Receipt>;
 
-/// What the bucket held of a topic at a deletion. It is written first, so the deletion can still
-/// fail.
+/// What the bucket held of a topic at a deletion. The receipt is written before the deletion, so
+/// the deletion can still fail.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Receipt {
     pub name: TopicName,
@@ -36,7 +36,7 @@ pub enum Coverage {
     Skipped,
 }
 
-/// What keeps a partition's records from the bucket.
+/// Why a partition's records were not uploaded to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Obstacle {
     NoLeader,
@@ -48,7 +48,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Whether only an operator can remove it.
+    /// Whether only an operator can remove this cause.
     pub fn is_lasting(self) -> bool {
         matches!(self, Self::CopyDisabled | Self::BucketAhead)
     }
@@ -72,6 +72,7 @@ impl Receipt {
     }
 }
 
+/// Stores receipts, and drops the oldest beyond the limit.
 pub(super) fn note(state: &mut State, mut deletions: Receipts) {
     // A repeated request must not replace the receipt of the one that deleted the topic.
     deletions.retain(|id, _| state.topic_by_id(*id).is_some());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key                                value
-//! 'N' sheet, name                    a mirror's notes
+//! 'N' kind, name                     a mirror's notes
 //! 'T' topic id 16, partition u32     tombstone horizon
 //! 'Y' topic id 16                    fence after a mirror's failover
 //! 'a' topic id 16                    partitions with a hard pin, if there are any
@@ -59,9 +59,7 @@ use super::recovery::RiskyElection;
 use super::{access, deletions, first_epochs, topics};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::bounds::LogBounds;
-use purlin_base::types::{
-    LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
-};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -335,21 +333,21 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         }
     };
     for id in &delta.brokers {
-        let of = |state: &State| value(state.broker(*id).map(|broker| &**broker));
-        push(broker_key(*id), of(before), of(after));
-        let of = |state: &State| value(state.served.get(id));
-        push(served_key(*id), of(before), of(after));
+        let encoded = |state: &State| value(state.broker(*id).map(|broker| &**broker));
+        push(broker_key(*id), encoded(before), encoded(after));
+        let encoded = |state: &State| value(state.served.get(id));
+        push(served_key(*id), encoded(before), encoded(after));
     }
     for resource in &delta.configs {
-        let of = |state: &State| value(state.configs(resource));
-        push(config_key(resource), of(before), of(after));
+        let encoded = |state: &State| value(state.configs(resource));
+        push(config_key(resource), encoded(before), encoded(after));
     }
     if delta.features {
         let names = before.features().chain(after.features()).map(|(name, _)| name);
         let names: BTreeSet<&str> = names.collect_tree();
         for name in names {
-            let of = |state: &State| value(state.features.get(name));
-            push(feature_key(name), of(before), of(after));
+            let encoded = |state: &State| value(state.features.get(name));
+            push(feature_key(name), encoded(before), encoded(after));
         }
     }
     // `Delta` does not track these records.
@@ -364,8 +362,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         }
     }
     if delta.producer_ids {
-        let of = |state: &State| value(Some(&state.producer_id_next));
-        push(producer_ids_key(), of(before), of(after));
+        let encoded = |state: &State| value(Some(&state.producer_id_next));
+        push(producer_ids_key(), encoded(before), encoded(after));
     }
     // `Delta` does not track this record.
     if !Arc::ptr_eq(&before.rebalancing, &after.rebalancing) {
@@ -387,38 +385,38 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     }
     push(diverged_key(), value(stored_diverged(before)), value(stored_diverged(after)));
     for id in &delta.nodes {
-        let of = |state: &State| value(state.node(*id).map(|node| &**node));
-        push(node_key(*id), of(before), of(after));
+        let encoded = |state: &State| value(state.node(*id).map(|node| &**node));
+        push(node_key(*id), encoded(before), encoded(after));
     }
     for (id, change) in &delta.topics {
         let old = before.topic_by_id(*id);
         let new = after.topic_by_id(*id);
-        let of = |topic: Option<&Topic>| value(topic.map(TopicRecord::of).as_ref());
-        push(topic_key(*id), of(old), of(new));
-        let of = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());
-        push(replenish_key(*id), of(old), of(new));
-        let of = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
-        push(first_epoch_key(*id), of(old), of(new));
+        let encoded = |topic: Option<&Topic>| value(topic.map(TopicRecord::of).as_ref());
+        push(topic_key(*id), encoded(old), encoded(new));
+        let encoded = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());
+        push(replenish_key(*id), encoded(old), encoded(new));
+        let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
+        push(first_epoch_key(*id), encoded(old), encoded(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
             push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
-            let of = |topic: Option<&Topic>| value(topic.and_then(stored_soft_pins));
-            push(soft_pins_key(*id), of(old), of(new));
+            let encoded = |topic: Option<&Topic>| value(topic.and_then(stored_soft_pins));
+            push(soft_pins_key(*id), encoded(old), encoded(new));
         }
         let mut push_partition = |index: PartitionIndex| {
-            let of = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
-            push(partition_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.risky_elections.get(&index));
-            push(risky_election_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index));
-            push(bounds_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tier.as_ref());
-            push(tier_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.commit.as_ref());
-            push(commit_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.rewind.as_ref());
-            push(rewind_key(*id, index), of(old), of(new));
-            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
-            push(tombstones_key(*id, index), of(old), of(new));
+            let encoded = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
+            push(partition_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.risky_elections.get(&index));
+            push(risky_election_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index));
+            push(bounds_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tier.as_ref());
+            push(tier_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.commit.as_ref());
+            push(commit_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.rewind.as_ref());
+            push(rewind_key(*id, index), encoded(old), encoded(new));
+            let encoded = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
+            push(tombstones_key(*id, index), encoded(old), encoded(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -464,7 +462,7 @@ impl Loader {
     /// When key or value are not those of a record.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
         let unknown = || RecordError::Key(key.to_vec());
-        let wrong = |error| RecordError::Value { key: key.to_vec(), error };
+        let value_error = |error| RecordError::Value { key: key.to_vec(), error };
         let (kind, rest) = key.split_first().ok_or_else(unknown)?;
         match kind {
             b'a' => {
@@ -475,11 +473,11 @@ impl Loader {
                     [0] => &mut pins.soft,
                     _ => return Err(unknown()),
                 };
-                *stored = codec::decode(VERSION, value).map_err(wrong)?;
+                *stored = codec::decode(VERSION, value).map_err(value_error)?;
             }
             b'b' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
-                let broker: Broker = codec::decode(VERSION, value).map_err(wrong)?;
+                let broker: Broker = codec::decode(VERSION, value).map_err(value_error)?;
                 if broker.id != id {
                     return Err(RecordError::Mismatch(format!(
                         "broker {} is under {id}",
@@ -490,64 +488,64 @@ impl Loader {
             }
             b'c' => {
                 let resource = config_resource(rest).ok_or_else(unknown)?;
-                let configs: ConfigMap = codec::decode(VERSION, value).map_err(wrong)?;
+                let configs: ConfigMap = codec::decode(VERSION, value).map_err(value_error)?;
                 self.state.configs.insert_mut(resource, Arc::new(configs));
             }
             &deletions::KEY => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                self.state.deletions.load(id, value).map_err(wrong)?;
+                self.state.deletions.load(id, value).map_err(value_error)?;
             }
             &first_epochs::KEY => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
-                self.state.first_epochs.load(name, value).map_err(wrong)?;
+                self.state.first_epochs.load(name, value).map_err(value_error)?;
             }
             b'f' => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
-                let level: i16 = codec::decode(VERSION, value).map_err(wrong)?;
+                let level: i16 = codec::decode(VERSION, value).map_err(value_error)?;
                 self.state.features.insert_mut(name.to_owned(), level);
             }
             b'g' => {
                 let resource = Named::from_key(rest).ok_or_else(unknown)?;
-                let configs: ConfigMap = codec::decode(VERSION, value).map_err(wrong)?;
+                let configs: ConfigMap = codec::decode(VERSION, value).map_err(value_error)?;
                 self.state.named_configs.insert_mut(resource, Arc::new(configs));
             }
             b'h' if rest.is_empty() => {
-                self.state.healing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.healing = Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'i' if rest.is_empty() => {
-                let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
+                let next: ProducerId = codec::decode(VERSION, value).map_err(value_error)?;
                 self.state.producer_id_next = next;
             }
             b'j' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+                self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'T' | b'k' | b'l' | b'o' | b'q' => {
-                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
+                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
                 let all = self.bounds.entry(id).or_default();
                 let mut bounds = all.get(&index).copied().unwrap_or_default();
                 match kind {
-                    b'T' => bounds.tombstones = Some(codec::decode(VERSION, value).map_err(wrong)?),
-                    b'k' => bounds.commit = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                    b'T' => bounds.tombstones = Some(codec::decode(VERSION, value).map_err(value_error)?),
+                    b'k' => bounds.commit = Some(codec::decode(VERSION, value).map_err(value_error)?),
                     b'l' => {
                         LogBounds { log_start: bounds.log_start, horizon: bounds.horizon, .. } =
-                            codec::decode(VERSION, value).map_err(wrong)?
+                            codec::decode(VERSION, value).map_err(value_error)?
                     }
-                    b'o' => bounds.tier = Some(codec::decode(VERSION, value).map_err(wrong)?),
-                    _ => bounds.rewind = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                    b'o' => bounds.tier = Some(codec::decode(VERSION, value).map_err(value_error)?),
+                    _ => bounds.rewind = Some(codec::decode(VERSION, value).map_err(value_error)?),
                 }
                 all.insert_mut(index, bounds);
             }
             b'm' if rest.is_empty() => {
-                self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'm' if rest == [0] => {
                 self.state.has_defaults_of_version_11 =
-                    codec::decode(VERSION, value).map_err(wrong)?;
+                    codec::decode(VERSION, value).map_err(value_error)?;
             }
             b'n' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
-                let node: Node = codec::decode(VERSION, value).map_err(wrong)?;
+                let node: Node = codec::decode(VERSION, value).map_err(value_error)?;
                 if node.id != id {
                     return Err(RecordError::Mismatch(format!("node {} is under {id}", node.id)));
                 }
@@ -560,44 +558,44 @@ impl Loader {
                 self.state.nodes.insert(node);
             }
             b'p' => {
-                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
-                let partition: Partition = codec::decode(VERSION, value).map_err(wrong)?;
+                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
+                let partition: Partition = codec::decode(VERSION, value).map_err(value_error)?;
                 self.partitions.entry(id).or_default().insert(index, partition);
             }
             b'r' => {
-                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
-                let election = codec::decode(VERSION, value).map_err(wrong)?;
+                let PartitionId { topic_id: id, partition: index } = parse_partition_id(rest).ok_or_else(unknown)?;
+                let election = codec::decode(VERSION, value).map_err(value_error)?;
                 self.risky_elections.entry(id).or_default().insert_mut(index, election);
             }
             b's' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
-                self.state.served.insert_mut(id, codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.served.insert_mut(id, codec::decode(VERSION, value).map_err(value_error)?);
             }
             b't' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                let topic: TopicRecord = codec::decode(VERSION, value).map_err(wrong)?;
+                let topic: TopicRecord = codec::decode(VERSION, value).map_err(value_error)?;
                 self.topics.insert(id, topic);
             }
             b'u' if rest.is_empty() => {
-                self.state.bucket = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.bucket = Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'u' if rest == [0] => {
-                self.state.receipts = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.receipts = Arc::new(codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'w' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+                self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(value_error)?);
             }
             b'z' if rest.is_empty() => {
-                self.state.diverged = codec::decode(VERSION, value).map_err(wrong)?;
+                self.state.diverged = codec::decode(VERSION, value).map_err(value_error)?;
             }
             &(mirrors::MIRROR_KEY
             | mirrors::LINK_KEY
             | mirrors::FENCE_KEY
             | mirrors::NOTES_KEY) => {
-                mirrors::load(&mut self.state.mirrors, key, value).map_err(wrong)?
+                mirrors::load(&mut self.state.mirrors, key, value).map_err(value_error)?
             }
-            &access::KEY => access::load(&mut self.state, key, value).map_err(wrong)?,
+            &access::KEY => access::load(&mut self.state, key, value).map_err(value_error)?,
             _ => return Err(unknown()),
         }
         Ok(())
@@ -649,9 +647,9 @@ impl Loader {
     }
 }
 
-fn parse_partition_id(key: &[u8]) -> Option<(TopicId, PartitionIndex)> {
+fn parse_partition_id(key: &[u8]) -> Option<PartitionId> {
     let (id, index) = key.split_first_chunk()?;
-    Some((TopicId(*id), PartitionIndex(i32::from_be_bytes(index.try_into().ok()?))))
+    Some(PartitionId::new(TopicId(*id), PartitionIndex(i32::from_be_bytes(index.try_into().ok()?))))
 }
 
 fn config_resource(key: &[u8]) -> Option<ConfigResource> {

@@ -1,4 +1,4 @@
-//! Replication factors that grow as nodes join.
+//! Replenishing: raising a topic's replication factor as nodes join.
 //!
 //! A topic has a *target* if its creator chose no factor, and after a forced recovery. The target
 //! ends when an operator chooses a factor. It outlasts the removal of a node, so the next one gets
@@ -25,24 +25,24 @@ impl Topic {
 
     /// The topic's target, unless every partition has reached it.
     pub fn replenish_to(&self) -> Option<i16> {
-        self.replenish_to.filter(|_| self.partitions().any(|(_, partition)| self.lacks(partition)))
+        self.replenish_to.filter(|_| self.partitions().any(|(_, partition)| self.is_below_target(partition)))
     }
 
-    fn lacks(&self, partition: &Partition) -> bool {
+    fn is_below_target(&self, partition: &Partition) -> bool {
         let factor = self.replenish_to.and_then(|factor| usize::try_from(factor).ok());
         factor.is_some_and(|factor| partition.replicas.len() - partition.adding.len() < factor)
     }
 
     /// Whether a move of the partition may be one toward the target.
     pub(super) fn may_grow(&self, partition: &Partition, version: MetadataVersion) -> bool {
-        if keeps_targets(version) { self.lacks(partition) } else { self.replenish_to.is_some() }
+        if keeps_targets(version) { self.is_below_target(partition) } else { self.replenish_to.is_some() }
     }
 
     /// Forgets a target that every partition has reached, at the versions that do so.
     pub(super) fn note_replenished(&mut self, version: MetadataVersion) {
-        let is_whole =
-            |(_, partition): (_, &Partition)| !partition.is_reassigning() && !self.lacks(partition);
-        if self.replenish_to.is_some() && !keeps_targets(version) && self.partitions().all(is_whole)
+        let has_reached_target =
+            |(_, partition): (_, &Partition)| !partition.is_reassigning() && !self.is_below_target(partition);
+        if self.replenish_to.is_some() && !keeps_targets(version) && self.partitions().all(has_reached_target)
         {
             self.replenish_to = None;
         }
@@ -50,7 +50,7 @@ impl Topic {
 
     /// The factor to grow to. The pipelines' topic always grows with the cluster, as the
     /// coordinators' topics do.
-    fn factor_wanted(&self) -> Option<i16> {
+    fn target_factor(&self) -> Option<i16> {
         self.replenish_to.max((self.name.as_str() == PIPELINES_TOPIC).then_some(FACTOR_DEFAULT))
     }
 }
@@ -59,7 +59,7 @@ fn keeps_targets(version: MetadataVersion) -> bool {
     version.supports(Feature::GrowingReplication) && !Mutant::ReachedTargetForgotten.is_active()
 }
 
-/// The target of a new topic. One that its creator names is taken out of its configs.
+/// The target of a new topic. If the creator set it as a config, that config is removed.
 pub(super) fn take_target(
     state: &State,
     new: &mut NewTopic,
@@ -102,12 +102,12 @@ pub(super) fn keep_factor(state: &mut State, name: Option<&str>, delta: &mut Del
 pub(super) fn note_assigned(
     state: &mut State,
     previous: &State,
-    wanted: &Reassignment,
+    request: &Reassignment,
     delta: &mut Delta,
 ) {
     if state.metadata_version().supports(Feature::GrowingReplication)
-        && let Some(replicas) = &wanted.replicas
-        && let Ok((topic, before)) = sweep::by_name(previous, &wanted.topic, wanted.partition)
+        && let Some(replicas) = &request.replicas
+        && let Ok((topic, before)) = sweep::by_name(previous, &request.topic, request.partition)
         && replicas.len() != before.target().len()
     {
         set_target(state, topic.id, None, delta);
@@ -122,7 +122,7 @@ pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
         partition.leader.is_some() && partition.replicas.len() < factor
     };
     let due = |topic: &Topic| {
-        let factor = usize::try_from(topic.factor_wanted()?).ok()?.min(brokers);
+        let factor = usize::try_from(topic.target_factor()?).ok()?.min(brokers);
         let partitions = || topic.partitions().map(|(_, partition)| partition);
         let is_due = factor > 1
             && partitions().any(|partition| is_short(partition, factor))
@@ -136,9 +136,9 @@ pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
     if names.is_empty() {
         return Vec::new();
     }
-    let wanted = i16::try_from(factor).unwrap_or(i16::MAX);
+    let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
     let mut plan =
-        plan_replication_factor(&Layout::of(state), Some(&names), wanted).unwrap_or_default();
+        plan_replication_factor(&Layout::of(state), Some(&names), replication_factor).unwrap_or_default();
     // A partition whose other replicas are down has more of them than there are active brokers.
     plan.retain(|step| {
         let topic = state.topic_by_name(&step.topic);

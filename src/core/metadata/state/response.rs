@@ -138,7 +138,7 @@ pub enum RefusalKind {
     InvalidConfig,
     /// INVALID_REQUEST (42).
     InvalidRequest,
-    /// POLICY_VIOLATION (44): beyond one of our own bounds.
+    /// POLICY_VIOLATION (44): the request breaks one of Purlin's own limits or rules.
     PolicyViolation,
     /// STALE_BROKER_EPOCH (77).
     StaleBrokerEpoch,

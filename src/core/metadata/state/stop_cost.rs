@@ -1,8 +1,9 @@
 //! What stopping a set of nodes would cost. The commands, the admin port, the chart and the
 //! findings about racks all use this module.
 //!
-//! Each harm is evaluated twice: in the cluster as it is, and in the cluster as it will be once
-//! every other node is back and every move has ended. Waiting helps if only the first has the harm.
+//! Each impact is evaluated twice: in the cluster as it is, and in the cluster as it will be once
+//! every other node is back and every move has ended. Waiting helps if only the first has the
+//! impact.
 //!
 //! Only what the stop changes counts, so a node that is down costs nothing. Other nodes that are
 //! stopping or in maintenance count as gone, because they may stop at any time.
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 /// How many topics a cost names.
 const TOPICS_MAX: usize = 20;
 
-/// What a stop can take away, the most severe first. One partition can suffer several.
+/// What a stop can take away, the most severe first. Several can affect one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Harm {
@@ -53,14 +54,14 @@ pub enum Absence {
     Receiving,
 }
 
-/// One harm, for all the partitions that suffer it in the same way.
+/// One impact of a stop, for all the partitions that it affects in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cost {
     /// What is lost.
     pub harm: Harm,
     /// Whether the cost vanishes once the nodes of `waits_for` are back and in sync.
     pub waiting_helps: bool,
-    /// How many partitions suffer it. Zero for the quorum.
+    /// How many partitions are affected. It is zero for the quorum.
     pub partitions: usize,
     /// How many topics those belong to.
     pub topic_count: usize,
@@ -74,19 +75,19 @@ pub struct Cost {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StopCost {
-    /// The costs, sorted by harm. A harm has at most two entries: one that waiting avoids, and one
-    /// that stays.
+    /// The costs, sorted by impact. An impact has at most two entries: one that waiting avoids, and
+    /// one that stays.
     pub costs: Vec<Cost>,
 }
 
 impl StopCost {
-    /// Whether the stop does this harm now.
+    /// Whether the stop would have this impact now.
     #[must_use]
     pub fn has(&self, harm: Harm) -> bool {
         self.costs.iter().any(|cost| cost.harm == harm)
     }
 
-    /// The part of this harm that the stop also does to a cluster with every node up and in sync.
+    /// The part of this impact that the stop also has on a cluster with every node up and in sync.
     #[must_use]
     pub fn lasting(&self, harm: Harm) -> Option<&Cost> {
         self.costs.iter().find(|cost| cost.harm == harm && !cost.waiting_helps)
@@ -110,7 +111,7 @@ pub fn of(state: &State, voters: &[NodeId], nodes: &[NodeId]) -> StopCost {
 pub struct Roster(BTreeMap<NodeId, Option<Absence>>);
 
 impl Roster {
-    /// The roster as the metadata alone shows it.
+    /// The nodes' availability according to the metadata alone.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let mut roster = Self::default();
@@ -144,9 +145,9 @@ impl Roster {
 pub struct Stop<'a> {
     nodes: &'a [NodeId],
     roster: Roster,
-    /// The costs by harm and by whether waiting helps, each with the number of the topic that it
+    /// The costs by impact and by whether waiting helps, each with the number of the topic that it
     /// counted last.
-    found: BTreeMap<(Harm, bool), (Cost, usize)>,
+    costs_by_impact: BTreeMap<(Harm, bool), (Cost, usize)>,
     topics_seen: usize,
 }
 
@@ -154,7 +155,7 @@ impl<'a> Stop<'a> {
     /// The stop of `nodes`.
     #[must_use]
     pub fn new(nodes: &'a [NodeId], roster: Roster) -> Self {
-        Self { nodes, roster, found: BTreeMap::new(), topics_seen: 0 }
+        Self { nodes, roster, costs_by_impact: BTreeMap::new(), topics_seen: 0 }
     }
 
     /// The cost, with the topics of `state`.
@@ -190,12 +191,12 @@ impl<'a> Stop<'a> {
             voters.iter().copied().filter(|id| !self.nodes.contains(id)).collect();
         let absent = |id: &NodeId| Some((*id, self.roster.absence(*id)?));
         let absent: Vec<(NodeId, Absence)> = staying.iter().filter_map(absent).collect();
-        let runs = |id: &NodeId| self.roster.absence(*id) != Some(Absence::Down);
-        let takes_a_vote = voters.iter().any(|id| self.nodes.contains(id) && runs(id));
-        if takes_a_vote && 2 * (staying.len() - absent.len()) <= voters.len() {
+        let is_running = |id: &NodeId| self.roster.absence(*id) != Some(Absence::Down);
+        let stops_a_voter = voters.iter().any(|id| self.nodes.contains(id) && is_running(id));
+        if stops_a_voter && 2 * (staying.len() - absent.len()) <= voters.len() {
             self.entry(Harm::Quorum, 2 * staying.len() > voters.len(), &absent);
         }
-        StopCost { costs: self.found.into_values().map(|(cost, _)| cost).collect() }
+        StopCost { costs: self.costs_by_impact.into_values().map(|(cost, _)| cost).collect() }
     }
 
     fn add_partition(&mut self, topic: &str, configured: Option<i32>, partition: &Partition) {
@@ -226,12 +227,12 @@ impl<'a> Stop<'a> {
         };
         let absent: Vec<(NodeId, Absence)> = target.iter().filter_map(absent).collect();
         let topic_number = self.topics_seen;
-        for (harm, is_done, waiting_helps) in [
+        for (harm, occurs, waiting_helps) in [
             (Harm::Reads, copies == 0, !target.is_empty()),
             (Harm::Writes, copies < needed, target.len() >= needed_later),
             (Harm::OneCopy, copies == 1, target.len() > 1),
         ] {
-            if !is_done {
+            if !occurs {
                 continue;
             }
             let (cost, counted_last) = self.entry(harm, waiting_helps, &absent);
@@ -249,7 +250,7 @@ impl<'a> Stop<'a> {
         waiting_helps: bool,
         absent: &[(NodeId, Absence)],
     ) -> &mut (Cost, usize) {
-        let entry = self.found.entry((harm, waiting_helps)).or_insert_with(|| {
+        let entry = self.costs_by_impact.entry((harm, waiting_helps)).or_insert_with(|| {
             let cost = Cost {
                 harm,
                 waiting_helps,

@@ -16,18 +16,18 @@ use std::sync::Arc;
 
 /// A topic's configs that govern replication, which are the same on every node.
 pub(super) fn shared_config(state: &State, topic: &TopicName) -> SharedConfig {
-    let own = state.configs(&ConfigResource::Topic(topic.clone()));
-    shared_config_of(state, topic, own, state.configs(&ConfigResource::BrokerDefault))
+    let topic_configs = state.configs(&ConfigResource::Topic(topic.clone()));
+    shared_config_of(state, topic, topic_configs, state.configs(&ConfigResource::BrokerDefault))
 }
 
 /// As [`shared_config`], with these configs of the topic and of the cluster.
 pub(super) fn shared_config_of(
     state: &State,
     topic: &TopicName,
-    own: Option<&ConfigMap>,
+    topic_configs: Option<&ConfigMap>,
     default: Option<&ConfigMap>,
 ) -> SharedConfig {
-    let mut config = SharedConfig::of(own, default);
+    let mut config = SharedConfig::of(topic_configs, default);
     if config.write_caching && INTERNAL_TOPICS.contains(&topic.as_str()) {
         config.write_caching = state.old_rules().has(OldRule::InternalTopicsCached);
     }
@@ -44,18 +44,18 @@ pub(super) fn election<'a>(config: &SharedConfig, statuses: &'a BrokerStatuses) 
     }
 }
 
-/// Calls `change` on every `concerned` partition, and stores those for which it returns true.
+/// Calls `change` on every `is_affected` partition, and stores those for which it returns true.
 pub(super) fn sweep(
     state: &mut State,
     delta: &mut Delta,
     statuses: &BrokerStatuses,
-    concerned: impl Fn(&Partition) -> bool,
+    is_affected: impl Fn(&Partition) -> bool,
     change: impl Fn(&Election<'_>, &SharedConfig, &mut Partition) -> bool,
 ) {
-    let hit = |topic: &&Topic| topic.partitions().any(|(_, partition)| concerned(partition));
-    let topics: Vec<Topic> = state.topics().filter(hit).cloned().collect();
+    let has_affected = |topic: &&Topic| topic.partitions().any(|(_, partition)| is_affected(partition));
+    let topics: Vec<Topic> = state.topics().filter(has_affected).cloned().collect();
     for topic in topics {
-        sweep_topic(state, delta, statuses, &topic, &concerned, &change);
+        sweep_topic(state, delta, statuses, &topic, &is_affected, &change);
     }
 }
 
@@ -65,13 +65,13 @@ pub(super) fn sweep_topic(
     delta: &mut Delta,
     statuses: &BrokerStatuses,
     topic: &Topic,
-    concerned: impl Fn(&Partition) -> bool,
+    is_affected: impl Fn(&Partition) -> bool,
     change: impl Fn(&Election<'_>, &SharedConfig, &mut Partition) -> bool,
 ) {
     let config = shared_config(state, &topic.name);
     let election = election(&config, statuses);
     let mut changed = Vec::new();
-    for (index, partition) in topic.partitions().filter(|(_, partition)| concerned(partition)) {
+    for (index, partition) in topic.partitions().filter(|(_, partition)| is_affected(partition)) {
         let mut next = partition.clone();
         if change(&election.of(topic.id, index), &config, &mut next) {
             changed.push((index, next));
@@ -112,13 +112,13 @@ pub(super) fn by_id(
     topic: TopicId,
     partition: PartitionIndex,
 ) -> Result<(Topic, Partition), Refusal> {
-    let Some(found) = state.topic_by_id(topic) else {
+    let Some(existing) = state.topic_by_id(topic) else {
         return Err(Refusal::new(
             RefusalKind::UnknownTopicId,
             format!("there is no topic with id {topic}"),
         ));
     };
-    with_partition(found, partition)
+    with_partition(existing, partition)
 }
 
 /// A partition by its topic's name.
@@ -127,13 +127,13 @@ pub(super) fn by_name(
     topic: &str,
     partition: PartitionIndex,
 ) -> Result<(Topic, Partition), Refusal> {
-    let Some(found) = state.topic_by_name(topic) else {
+    let Some(existing) = state.topic_by_name(topic) else {
         return Err(Refusal::new(
             RefusalKind::UnknownTopic,
             format!("there is no topic '{topic}'"),
         ));
     };
-    with_partition(found, partition)
+    with_partition(existing, partition)
 }
 
 fn with_partition(topic: &Topic, index: PartitionIndex) -> Result<(Topic, Partition), Refusal> {

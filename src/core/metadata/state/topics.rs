@@ -3,7 +3,7 @@
 //! Each topic succeeds or fails by itself. Invariant: [`insert`] and [`remove`] keep the state's
 //! indexes by id and by colliding name, and its partition count, in step with the topics.
 
-use super::capacity::Load;
+use super::capacity::ReplicaCounts;
 use super::command::{ConfigChange, CreateTopics, DeleteTopics, NewTopic, TopicSelector};
 use super::configs::{ConfigMap, ConfigResource};
 use super::delta::Delta;
@@ -27,9 +27,9 @@ pub(super) fn create(
     // Validating also works on a copy, so that it finds what two topics of one request do to each
     // other. A copy costs a few reference counts.
     let mut copy = state.clone();
-    let mut seen: BTreeMap<String, usize> = BTreeMap::new();
+    let mut name_counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
-        *seen.entry(topic.name.clone()).or_default() += 1;
+        *name_counts.entry(topic.name.clone()).or_default() += 1;
     }
     let factor = command.replication_factor_default;
     let defaults = Defaults {
@@ -40,10 +40,10 @@ pub(super) fn create(
     };
     let mut results = Vec::with_capacity(command.topics.len());
     let mut created = Vec::new();
-    let mut load = Load::default();
+    let mut load = ReplicaCounts::default();
     for new in command.topics {
         let name = new.name.clone();
-        let outcome = if seen.get(&name).is_some_and(|count| *count > 1) {
+        let outcome = if name_counts.get(&name).is_some_and(|count| *count > 1) {
             Err(Refusal::new(
                 RefusalKind::InvalidRequest,
                 "the topic is named more than once in one request",
@@ -85,7 +85,7 @@ struct Defaults {
 
 fn create_one(
     state: &mut State,
-    load: &mut Load,
+    load: &mut ReplicaCounts,
     mut new: NewTopic,
     defaults: Defaults,
 ) -> Result<(Topic, ConfigMap), Refusal> {
@@ -189,7 +189,7 @@ fn check_configs(
 
 fn placed_partitions(
     state: &State,
-    load: &mut Load,
+    load: &mut ReplicaCounts,
     new: &NewTopic,
     defaults: Defaults,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -212,9 +212,9 @@ fn placed_partitions(
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let factor = usize::try_from(factor).unwrap_or(usize::MAX);
     check_bounds(state, count)?;
-    let wanted =
+    let request =
         partitions::PlacementRequest { topic: &new.name, id: new.id, first: 0, count, factor };
-    partitions::placed(state, load, &wanted)
+    partitions::place_new(state, load, &request)
 }
 
 fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
@@ -286,17 +286,17 @@ pub(super) fn delete(
 ) -> Vec<DeletedTopic> {
     let results: Vec<_> =
         command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect();
-    let ids: Vec<_> = results.iter().filter(|one| one.outcome.is_ok()).map(|one| one.id).collect();
+    let ids: Vec<_> = results.iter().filter(|result| result.outcome.is_ok()).map(|result| result.id).collect();
     super::deletions::note(state, &ids);
     results
 }
 
 fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> DeletedTopic {
-    let found = match &selector {
+    let existing = match &selector {
         TopicSelector::Name(name) => state.topic_by_name(name).cloned(),
         TopicSelector::Id(id) => state.topic_by_id(*id).cloned(),
     };
-    let Some(topic) = found else {
+    let Some(topic) = existing else {
         return match selector {
             TopicSelector::Name(name) => DeletedTopic {
                 outcome: Err(Refusal::new(

@@ -41,7 +41,7 @@ pub(crate) fn needs_validation(command: &Command) -> bool {
 }
 
 /// Runs a command that [`needs_validation`] on a copy of the state. Returns the entry that holds
-/// its accepted items, and the response that is due unless they conflict.
+/// its accepted items, and the response to send if applying the entry finds no conflict.
 pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response) {
     let mut after = state.clone();
     let response = capacity::refuse_oversized(state, command)

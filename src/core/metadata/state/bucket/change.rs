@@ -1,5 +1,7 @@
 //! The commands that change the bucket's state, and the comparison that finds heads to adopt.
 //!
+//! A *head* is the object that points to a partition's newest manifest.
+//!
 //! Commands are stored, so the order of their fields and variants is a format.
 
 use super::DeletedTier;
@@ -11,7 +13,7 @@ use crate::state::receipts::Receipts;
 use crate::state::{receipts, sweep};
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{Effects, Head, Pointer, Tier};
-use purlin_base::types::{ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{ClusterId, NodeId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,18 +38,23 @@ pub struct Adoption {
 /// A command that concerns the bucket. Repeating one changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Precedes the write of `new` over `found`. Until that succeeds, both must count.
+    /// Announces that the claim `new` will replace `found` in the bucket. Until that write
+    /// succeeds, both count as this cluster's.
     Claim {
         found: Option<u64>,
         new: u64,
     },
+    /// Starts the grace period of these deleted topics at this time.
     BeginGrace(Vec<TopicId>, TimestampMs),
     /// The objects of these deleted topics are gone.
     Collected(Vec<TopicId>),
+    /// Takes these heads of the bucket into the metadata.
     Adopt(Vec<Adoption>),
+    /// Separates this copy of a cluster from the original, under this new prefix.
     Leave(ClusterId),
-    /// Precedes the write of a restore point.
+    /// Announces the write of the restore point with this id.
     Point(u64),
+    /// Records whether the node has lost its access to the bucket.
     CutOff(NodeId, bool),
     /// Records what the bucket holds of these topics, before their records are deleted.
     Receipts(Receipts),
@@ -67,45 +74,47 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// How to get a topic that is not adopted.
+    /// The advice on how to restore a topic that is not adopted.
     pub fn advice(url: &str, prefix: ClusterId, topic: &str) -> String {
         format!(
             "topic '{topic}' stays in the bucket; to load it: purlin cluster restore {url}/{prefix} --at now --topic {topic} --as NAME"
         )
     }
 
-    pub fn of(state: &State, heads: BTreeMap<(TopicId, PartitionIndex), Head>) -> Self {
-        let mut found = Self::default();
-        for ((id, index), Head { pointer, start, topic: facts, .. }) in heads {
+    /// Compares the bucket's `heads` with the metadata.
+    pub fn of(state: &State, heads: BTreeMap<PartitionId, Head>) -> Self {
+        let mut comparison = Self::default();
+        for (partition_id, Head { pointer, start, topic: head_topic, .. }) in heads {
+            let PartitionId { topic_id: id, partition: index } = partition_id;
             match state.topic_by_id(id) {
                 None if state.bucket.deleted.contains_key(&id) => {}
-                None => drop(found.unknown.insert(id, facts.name)),
+                None => drop(comparison.unknown.insert(id, head_topic.name)),
                 Some(topic) if pointer.manifest.generation <= topic.bounds(index).generation() => {}
                 Some(topic)
                     if topic.partition(index).is_none() || !tier::is_tiered(state, &topic.name) =>
                 {
-                    found.unfit.insert(id, facts.name);
+                    comparison.unfit.insert(id, head_topic.name);
                 }
                 Some(topic) => {
                     let name = &topic.name;
                     let end = pointer.end;
-                    let own = topic.bounds(index);
+                    let bounds = topic.bounds(index);
                     let from =
-                        own.pointer().map_or(own.start(), |pointer| pointer.end.max(own.start()));
-                    found
+                        bounds.pointer().map_or(bounds.start(), |pointer| pointer.end.max(bounds.start()));
+                    comparison
                         .effects
                         .replaced
                         .entry(name.to_string())
                         .or_default()
                         .insert(index.0, from..end);
-                    found.effects.sentences.push(format!(
+                    comparison.effects.sentences.push(format!(
                         "{name}-{index} takes the offsets below {end} from the bucket"
                     ));
-                    found.adoptions.push(Adoption { topic: id, index, pointer, start });
+                    comparison.adoptions.push(Adoption { topic: id, index, pointer, start });
                 }
             }
         }
-        found
+        comparison
     }
 }
 
@@ -136,11 +145,11 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         }
         Change::Collected(topics) => topics.iter().for_each(|id| drop(bucket.deleted.remove(id))),
         Change::Leave(prefix) if bucket.prefix == Some(prefix) => {}
-        Change::Leave(prefix) => *bucket = bucket.moved(Some(prefix)),
+        Change::Leave(prefix) => *bucket = bucket.with_prefix(Some(prefix)),
         Change::Adopt(adoptions) => {
-            for one in adoptions {
+            for adoption in adoptions {
                 // Both histories may have used the same leader epochs, so no local record counts.
-                adopt(state, one, one.pointer.end, delta);
+                adopt(state, adoption, adoption.pointer.end, delta);
             }
         }
     }
@@ -148,32 +157,32 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
 
 /// Adopts heads of this history, which the survivor of a forced recovery has missed.
 pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
-    for one in adoptions {
-        adopt(state, *one, one.start, &mut Delta::default());
+    for adoption in adoptions {
+        adopt(state, *adoption, adoption.start, &mut Delta::default());
     }
 }
 
-fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
-    let (topic, mut partition) = sweep::by_id(state, one.topic, one.index).ok()?;
-    let before = topic.bounds(one.index);
-    let pointer = one.pointer;
+fn adopt(state: &mut State, adoption: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
+    let (topic, mut partition) = sweep::by_id(state, adoption.topic, adoption.index).ok()?;
+    let before = topic.bounds(adoption.index);
+    let pointer = adoption.pointer;
     (pointer.manifest.generation > before.generation()).then_some(())?;
     let tier = Tier {
         generation: pointer.manifest.generation,
-        start: one.start.max(before.start()),
+        start: adoption.start.max(before.start()),
         evicted_max_timestamp: pointer.max_timestamp,
         pointer: Some(pointer),
     };
     let after = before.merged(LogBounds {
-        log_start: local_start.max(one.start),
+        log_start: local_start.max(adoption.start),
         tier: Some(tier),
         ..before
     });
-    state.topics.get_mut(&topic.name)?.bounds.insert_mut(one.index, after);
-    // A leader fits its log to the tier when it enters an epoch.
+    state.topics.get_mut(&topic.name)?.bounds.insert_mut(adoption.index, after);
+    // A leader reconciles its log with the remote tier when it enters a new epoch.
     partition.leader_epoch = partition.leader_epoch.max(pointer.manifest.leader_epoch).next();
     partition.partition_epoch = partition.partition_epoch.next();
-    sweep::put(state, delta, &topic, vec![(one.index, partition)]);
+    sweep::put(state, delta, &topic, vec![(adoption.index, partition)]);
     Some(())
 }
 

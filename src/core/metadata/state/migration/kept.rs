@@ -1,11 +1,12 @@
 //! The old defaults that stored data depends on, which an upgrade stores as configs of the cluster.
 //!
-//! The other old defaults just end. Soft pins affect only later assignments, a grace period keeps
-//! more, and self-healing respects the pins that clusters have had since version 4.
+//! The other old defaults are not preserved. Soft pins affect only later assignments, a grace
+//! period only delays deletions, and self-healing respects the pins that clusters have had since
+//! version 4.
 //!
 //! Invariant: a value that a user has set stays in force. The metadata does not know the nodes' own
 //! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the stored
-//! configs, which yield to them until a user sets or deletes such a config by name.
+//! configs, which the nodes' settings override until a user sets or deletes such a config by name.
 
 use crate::state::configs::ConfigResource;
 use crate::state::{ConfigChange, ConfigMap, Delta, State, configs};
@@ -20,7 +21,7 @@ pub struct Kept {
     pub name: &'static str,
     /// Its old default.
     pub value: &'static str,
-    /// What the new default would do, as a clause for people.
+    /// What the new default would do, as a clause of a message to the operator.
     pub reason: &'static str,
 }
 
@@ -70,15 +71,15 @@ pub fn kept_values(state: &State) -> Vec<Kept> {
         kept.extend([NO_REBALANCING, NO_SHEDDING, NO_REPLACEMENT]);
     }
     let cluster = state.configs(&ConfigResource::BrokerDefault);
-    kept.retain(|one| !cluster.is_some_and(|configs| configs.contains_key(one.name)));
+    kept.retain(|preserved| !cluster.is_some_and(|configs| configs.contains_key(preserved.name)));
     kept
 }
 
 pub(super) fn store(state: &mut State, delta: &mut Delta) {
     let kept = kept_values(state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    cluster.extend(kept.iter().map(|one| (one.name.to_owned(), one.value.to_owned())));
-    let list = Vec::from_iter(kept.iter().map(|one| one.name)).join(",");
+    cluster.extend(kept.iter().map(|preserved| (preserved.name.to_owned(), preserved.value.to_owned())));
+    let list = Vec::from_iter(kept.iter().map(|preserved| preserved.name)).join(",");
     if !list.is_empty() {
         cluster.insert(KEPT_SETTINGS.to_string(), list);
     }
@@ -108,9 +109,9 @@ pub(in crate::state) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChan
         ConfigChange::Replace(all) => all.iter().any(|(key, _)| key == name),
     };
     let Some(list) = configs.remove(KEPT_SETTINGS.name) else { return };
-    let rest =
+    let remaining =
         Vec::from_iter(purlin_settings::entries(&list).filter(|name| !is_named(name))).join(",");
-    if !rest.is_empty() {
-        configs.insert(KEPT_SETTINGS.to_string(), rest);
+    if !remaining.is_empty() {
+        configs.insert(KEPT_SETTINGS.to_string(), remaining);
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::state) enum OldRule {
     ServedEpochsForgotten,
     /// Partitions that were created with a manual assignment got no pin.
     AssignmentsUnpinned,
-    /// The first topic did not record the nodes that need no rebalance.
+    /// Creating the first topic did not record the nodes that need no rebalance.
     FirstNodesUnnoted,
     /// Automatic rebalancing was off by default in a cluster that was founded then.
     FoundedWithoutRebalancing,

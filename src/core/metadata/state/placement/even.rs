@@ -12,25 +12,26 @@ use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 
 /// What each broker holds of one topic, while partitions are added to it.
-pub(super) struct Even<'a> {
-    loads: Vec<Load<'a>>,
+pub(super) struct EvenPlacement<'a> {
+    loads: Vec<BrokerLoad<'a>>,
     earlier: &'a [Vec<NodeId>],
 }
 
-struct Load<'a> {
+/// How many of the topic's replicas one broker holds and leads.
+struct BrokerLoad<'a> {
     candidate: &'a Candidate,
     seed: u64,
     replicas: u64,
     leaders: u64,
 }
 
-impl<'a> Load<'a> {
+impl<'a> BrokerLoad<'a> {
     fn rack(&self) -> Option<&'a str> {
         self.candidate.rack.as_deref()
     }
 }
 
-impl<'a> Even<'a> {
+impl<'a> EvenPlacement<'a> {
     /// Returns `None` if all of `ring` is in one rack. `earlier` are the replicas of the topic's
     /// partitions so far.
     pub(super) fn new(
@@ -41,7 +42,7 @@ impl<'a> Even<'a> {
         if ring.windows(2).all(|pair| pair[0].rack == pair[1].rack) {
             return None;
         }
-        let load = |candidate: &&'a Candidate| Load {
+        let load = |candidate: &&'a Candidate| BrokerLoad {
             candidate,
             seed: fingerprint(&seed.to_le_bytes(), &candidate.id.0.to_le_bytes()),
             replicas: 0,
@@ -80,7 +81,7 @@ impl<'a> Even<'a> {
     /// Reorders the new partitions' replicas, because the brokers that lead least may hold none of
     /// the last ones.
     pub(super) fn with_even_leaders(self, new: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
-        let broker = |load: &Load<'_>| LayoutBroker {
+        let broker = |load: &BrokerLoad<'_>| LayoutBroker {
             id: load.candidate.id,
             rack: None,
             active: true,

@@ -1,17 +1,17 @@
-//! Plans how a node gives up its replicas, or finds what is in the way.
+//! Plans how a node gives up its replicas, or finds what prevents that.
 //!
 //! Invariant: a partition loses a replica only if it has one on every node. A node that is merely
 //! down or drained never lowers a replication factor.
 
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
-use super::{Layout, LayoutBroker, LayoutPartition, Load, rank};
+use super::{Layout, LayoutBroker, LayoutPartition, ClusterLoad, rank};
 use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::Tree;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
-/// Why a node cannot give up its replicas. Obstacles sort in the order in which to clear them.
+/// Why a node cannot give up its replicas. The variants sort in the order in which to resolve them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
     /// The layout has no such node.
@@ -66,55 +66,55 @@ pub fn plan(
     node: NodeId,
     may_lower: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<Reassignment>, BTreeSet<Obstacle>> {
-    let Some(going) = layout.broker(node) else { return Err(Tree::of([Obstacle::Unknown])) };
+    let Some(leaving) = layout.broker(node) else { return Err(Tree::of([Obstacle::Unknown])) };
     if !layout.brokers.iter().any(|broker| broker.id != node && broker.active) {
         return Err(Tree::of([Obstacle::Alone]));
     }
-    let mut load = Load::of(layout, weights);
+    let mut load = ClusterLoad::of(layout, weights);
     let mut plan = Vec::new();
-    let mut obstacles = BTreeSet::new();
-    for partition in layout.partitions.iter().filter(|one| one.replicas.contains(&node)) {
-        match target(layout, &load, partition, going, may_lower(&partition.topic)) {
+    let mut blockers = BTreeSet::new();
+    for partition in layout.partitions.iter().filter(|partition| partition.replicas.contains(&node)) {
+        match target(layout, &load, partition, leaving, may_lower(&partition.topic)) {
             Ok(replicas) => {
-                load.take(&partition.topic, &partition.replicas);
+                load.subtract(&partition.topic, &partition.replicas);
                 load.add(&partition.topic, &replicas);
                 let topic = partition.topic.clone();
                 let partition = partition.partition;
                 plan.push(Reassignment { topic, partition, replicas: Some(replicas) });
             }
-            Err(obstacle) => {
-                obstacles.insert(obstacle);
+            Err(blocker) => {
+                blockers.insert(blocker);
             }
         }
     }
-    if obstacles.is_empty() { Ok(plan) } else { Err(obstacles) }
+    if blockers.is_empty() { Ok(plan) } else { Err(blockers) }
 }
 
-/// The partition's replicas once `going` has left.
+/// The partition's replicas once `leaving` has left.
 fn target(
     layout: &Layout,
-    load: &Load<'_>,
+    load: &ClusterLoad<'_>,
     partition: &LayoutPartition,
-    going: &LayoutBroker,
+    leaving: &LayoutBroker,
     may_lower: bool,
 ) -> Result<Vec<NodeId>, Obstacle> {
     let LayoutPartition { topic, replicas, isr, leader, .. } = partition;
-    if leader.is_none_or(|leader| leader == going.id && !going.active) {
+    if leader.is_none_or(|leader| leader == leaving.id && !leaving.active) {
         return Err(Obstacle::NoSource(topic.clone()));
     }
-    let stay: Vec<NodeId> = replicas.iter().copied().filter(|id| *id != going.id).collect();
+    let remaining: Vec<NodeId> = replicas.iter().copied().filter(|id| *id != leaving.id).collect();
     let free = layout.brokers.iter().filter(|broker| !replicas.contains(&broker.id));
-    if let Some(best) = free.min_by_key(|broker| rank(broker, topic, &stay, layout, load)) {
+    if let Some(best) = free.min_by_key(|broker| rank(broker, topic, &remaining, layout, load)) {
         if !best.active || best.draining {
             return Err(Obstacle::Unavailable(best.id, topic.clone()));
         }
-        return Ok(replicas.iter().map(|id| if *id == going.id { best.id } else { *id }).collect());
+        return Ok(replicas.iter().map(|id| if *id == leaving.id { best.id } else { *id }).collect());
     }
     // The controller gives up an in-sync replica only once all that stay are in sync.
-    let down = layout.brokers.iter().find(|broker| !broker.active && stay.contains(&broker.id));
+    let down = layout.brokers.iter().find(|broker| !broker.active && remaining.contains(&broker.id));
     match down {
-        Some(down) if isr.contains(&going.id) => Err(Obstacle::Unavailable(down.id, topic.clone())),
-        _ if may_lower => Ok(stay),
+        Some(down) if isr.contains(&leaving.id) => Err(Obstacle::Unavailable(down.id, topic.clone())),
+        _ if may_lower => Ok(remaining),
         _ => Err(Obstacle::TooFewNodes(topic.clone())),
     }
 }

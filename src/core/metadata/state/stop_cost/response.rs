@@ -47,7 +47,7 @@ impl StopCheckRequest {
             Target::Nodes(ids) if ids.is_empty() => Err("name a node or a rack".to_owned()),
             Target::Nodes(ids) => match ids.iter().find(|id| !racks.contains_key(*id)) {
                 Some(id) => {
-                    Err(format!("the cluster has no node {id}; it has {}", listed(racks.keys())))
+                    Err(format!("the cluster has no node {id}; it has {}", comma_separated(racks.keys())))
                 }
                 None => Ok(racks.keys().copied().filter(|id| ids.contains(id)).collect()),
             },
@@ -59,15 +59,15 @@ impl StopCheckRequest {
                     (false, _) => Ok(members),
                     (true, true) => Err(format!("there is no rack '{name}'; no node has a rack")),
                     (true, false) => {
-                        Err(format!("there is no rack '{name}'; the racks are {}", listed(known)))
+                        Err(format!("there is no rack '{name}'; the racks are {}", comma_separated(known)))
                     }
                 }
             }
         }
     }
 
-    /// Corrects the metadata's roster by the nodes that the requester knows to be leaving, and by
-    /// those that have just `responded` to the controller.
+    /// Corrects the availability in the metadata by the nodes that the requester knows to be
+    /// leaving, and by those that have just `responded` to the controller.
     #[must_use]
     pub fn roster(&self, mut roster: Roster, responded: &[NodeId]) -> Roster {
         for (id, absence) in &mut roster.0 {
@@ -83,7 +83,7 @@ impl StopCheckRequest {
     }
 }
 
-/// What a node has found out.
+/// A node's response to the stop check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopCheckResponse {
@@ -105,7 +105,7 @@ pub enum StopCheckResponse {
 pub struct StopDecision {
     /// Whether the nodes can stop now.
     pub can_stop: bool,
-    /// Whether a no can become a yes as nodes return or catch up.
+    /// Whether a refusal can turn into an approval as nodes return or catch up.
     pub waiting_helps: bool,
     /// The nodes that would stop, or `None` while the cost is unknown.
     pub nodes: Option<Vec<NodeId>>,
@@ -122,9 +122,9 @@ impl StopCheckResponse {
         Self::Unknown("no controller with a majority of the voters responds".to_owned())
     }
 
-    /// Decides whether the nodes can stop. An outage that no waiting avoids is a no, unless the
-    /// caller `allows_unavoidable`. One copy that no waiting avoids is what the topic was laid out
-    /// for, so it is only named.
+    /// Decides whether the nodes can stop. An unavoidable outage forbids the stop, unless the
+    /// caller `allows_unavoidable`. Being left with one copy is only reported if it is unavoidable,
+    /// because it follows from the topic's replication factor.
     ///
     /// # Errors
     /// Says why the request is invalid.
@@ -139,11 +139,11 @@ impl StopCheckResponse {
                 reasons: vec![cause.clone()],
             }),
             Self::Known { nodes, cost } => {
-                let is_outage = |one: &Cost| !one.waiting_helps && one.harm != Harm::OneCopy;
-                let is_never = !allows_unavoidable && cost.costs.iter().any(is_outage);
+                let is_outage = |cost: &Cost| !cost.waiting_helps && cost.harm != Harm::OneCopy;
+                let is_forbidden = !allows_unavoidable && cost.costs.iter().any(is_outage);
                 Ok(StopDecision {
-                    can_stop: !is_never && !cost.waiting_helps(),
-                    waiting_helps: !is_never && cost.waiting_helps(),
+                    can_stop: !is_forbidden && !cost.waiting_helps(),
+                    waiting_helps: !is_forbidden && cost.waiting_helps(),
                     nodes: Some(nodes.clone()),
                     costs: Some(cost.clone()),
                     reasons: cost.sentences(),
@@ -165,8 +165,8 @@ impl StopCost {
         self.costs.iter().flat_map(|cost| &cost.waits_for).map(|(id, absence)| (*id, *absence))
     }
 
-    /// A sentence for each cost. That partitions without a leader take no writes goes without
-    /// saying.
+    /// A sentence for each cost. Lost writes are left out for partitions that lose their leader
+    /// too.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let is_implied = |cost: &Cost| {
@@ -182,7 +182,7 @@ impl StopCost {
 
 impl Cost {
     fn sentence(&self) -> String {
-        let mut topics = listed(self.topics.iter().take(NAMED_MAX));
+        let mut topics = comma_separated(self.topics.iter().take(NAMED_MAX));
         if self.topic_count > NAMED_MAX {
             topics += &format!(" and {} more", self.topic_count - NAMED_MAX);
         }
@@ -198,13 +198,13 @@ impl Cost {
             return format!("{harm}; waiting would not help");
         }
         let awaited =
-            |(id, absence): (&NodeId, &Absence)| format!("node {id} ({})", absence.words());
-        format!("{harm}; wait for {}", listed(self.waits_for.iter().map(awaited)))
+            |(id, absence): (&NodeId, &Absence)| format!("node {id} ({})", absence.description());
+        format!("{harm}; wait for {}", comma_separated(self.waits_for.iter().map(awaited)))
     }
 }
 
 impl Absence {
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Down => "down",
             Self::Silent => "not responding",
@@ -216,6 +216,6 @@ impl Absence {
     }
 }
 
-fn listed<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+fn comma_separated<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

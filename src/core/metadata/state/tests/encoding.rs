@@ -3,7 +3,7 @@
 use super::super::codec;
 use super::*;
 use crate::state::configs::ConfigResource;
-use purlin_base::types::{LeaderEpoch, PartitionEpoch, ProducerId};
+use purlin_base::types::{LeaderEpoch, PartitionEpoch, PartitionId, ProducerId};
 
 /// One of each kind, in the order of their numbers.
 fn commands() -> Vec<Command> {
@@ -92,7 +92,7 @@ fn commands() -> Vec<Command> {
         Command::ReplicasFailed(ReplicasFailed {
             node_id,
             broker_epoch,
-            partitions: vec![(topic_id, partition)],
+            partitions: vec![PartitionId::new(topic_id, partition)],
             usable: false,
         }),
     ]

@@ -1,9 +1,9 @@
 //! Planned changes of leader: the clearance, the calls that precede it, and the stop.
 
 use super::super::handover::preparation::{
-    APPROACH_MS, DRAIN_MS, EVIDENCE_MS, FORCED_MS, HandoverRequest, Next, Preparation, Readiness,
+    APPROACH_MS, DRAIN_MS, RESPONSE_VALID_MS, FORCED_MS, HandoverRequest, Next, Preparation, Readiness,
 };
-use super::super::handover::stop::{Backlog, PASS_AFTER_MS, StopFacts, StopSequence, StopStep};
+use super::super::handover::stop::{Backlog, TRANSFER_AFTER_MS, StopFacts, StopSequence, StopStep};
 use super::super::proposal::Proposal;
 use super::*;
 use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
@@ -197,7 +197,7 @@ fn nothing_is_sealed_before_it_is_close_and_a_slow_partition_holds_back_no_other
         preparation.next(3, &script.state, &due),
         Next::Write([quick].into_iter().collect())
     );
-    let late = preparation.next(3 + EVIDENCE_MS, &script.state, &due);
+    let late = preparation.next(3 + RESPONSE_VALID_MS, &script.state, &due);
     assert_eq!(
         late,
         Next::Write(ApprovedTransfers::default()),
@@ -276,7 +276,7 @@ fn a_stop_passes_each_partition_to_its_furthest_follower_as_late_as_it_must() {
     let mut sequence = StopSequence::new(NodeId(1), 0, STOP_MS, 0);
     let missing = [[9, 5], [9, 0]];
     assert_eq!(stop_step(&mut sequence, &script, 0, missing, true), StopStep::Wait);
-    let step = stop_step(&mut sequence, &script, PASS_AFTER_MS, missing, true);
+    let step = stop_step(&mut sequence, &script, TRANSFER_AFTER_MS, missing, true);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [1, 3]);
     assert_eq!(stop_step(&mut sequence, &script, STOP_MS - 1, missing, true), StopStep::Wait);

@@ -1,6 +1,7 @@
 //! ISR changes that leaders ask for, and replicas without storage.
 
 use super::*;
+use purlin_base::types::PartitionId;
 use RefusalKind::{
     FencedLeaderEpoch, IneligibleReplica, InvalidRequest, InvalidUpdateVersion, StaleBrokerEpoch,
     UnknownTopic, UnknownTopicId,
@@ -100,7 +101,7 @@ fn only_who_lives_stays_and_is_the_process_that_is_meant_can_join() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: script.epoch(2),
-        partitions: vec![(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
         usable: false,
     };
     script.apply(Command::ReplicasFailed(command));
@@ -111,7 +112,7 @@ fn only_who_lives_stays_and_is_the_process_that_is_meant_can_join() {
 
 fn fail(script: &mut Script, id: i32, epoch: BrokerEpoch, topic: &str) -> Result<(), RefusalKind> {
     let topic_id = script.state.topic_by_name(topic).map_or(TopicId([77; 16]), |topic| topic.id);
-    let partitions = vec![(topic_id, PartitionIndex(0))];
+    let partitions = vec![PartitionId::new(topic_id, PartitionIndex(0))];
     let command =
         ReplicasFailed { node_id: NodeId(id), broker_epoch: epoch, partitions, usable: false };
     match script.apply(Command::ReplicasFailed(command)) {
@@ -152,7 +153,7 @@ fn a_replica_that_says_what_it_lost_is_not_eligible_until_it_is_in_sync() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: script.epoch(2),
-        partitions: vec![(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
         usable: true,
     };
     script.apply(Command::ReplicasFailed(command.clone()));
@@ -175,7 +176,7 @@ fn a_replica_that_opens_at_the_second_try_may_be_in_sync_again() {
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: epoch,
-        partitions: vec![(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
+        partitions: vec![PartitionId::new(script.state.topic_by_name("t").expect("there").id, PartitionIndex(0))],
         usable: true,
     };
     script.apply(Command::ReplicasFailed(command));

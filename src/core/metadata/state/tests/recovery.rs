@@ -10,7 +10,7 @@ use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STAR
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
-use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 
 const NOW: TimestampMs = TimestampMs(5);
 const LEVEL: i16 = MetadataVersion::LATEST.level();
@@ -72,7 +72,7 @@ impl Outage {
     fn set_usable(&mut self, id: i32, usable: bool) {
         let topic = self.script.state.topic_by_name("t").expect("there").id;
         let broker_epoch = self.script.epoch(id);
-        let partitions = vec![(topic, PartitionIndex(0))];
+        let partitions = vec![PartitionId::new(topic, PartitionIndex(0))];
         let command = ReplicasFailed { node_id: NodeId(id), broker_epoch, partitions, usable };
         self.script.apply(Command::ReplicasFailed(command));
     }
@@ -88,7 +88,7 @@ impl Outage {
     fn report(&mut self, id: i32, log: &LogReport) {
         let topic = self.script.state.topic_by_name("t").expect("there");
         let logs = topic.partitions().map(|(index, partition)| {
-            ((topic.id, index), LogReport { leader_epoch: partition.leader_epoch, ..log.clone() })
+            (PartitionId::new(topic.id, index), LogReport { leader_epoch: partition.leader_epoch, ..log.clone() })
         });
         let broker_epoch = self.script.epoch(id);
         let reports = LogReports { node_id: NodeId(id), broker_epoch, logs: logs.collect() };
@@ -526,7 +526,7 @@ fn a_report_counts_only_in_its_leader_epoch() {
     outage.restart(2);
     let topic = outage.script.state.topic_by_name("t").expect("there").id;
     let earlier = LeaderEpoch(outage.script.partition("t", 0).leader_epoch.0 - 1);
-    let logs = vec![((topic, PartitionIndex(0)), LogReport { leader_epoch: earlier, ..upto(10) })];
+    let logs = vec![(PartitionId::new(topic, PartitionIndex(0)), LogReport { leader_epoch: earlier, ..upto(10) })];
     let reports = LogReports { node_id: NodeId(2), broker_epoch: outage.script.epoch(2), logs };
     outage.recovery.report(0, &outage.script.state, reports);
     assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS), None);

@@ -13,7 +13,7 @@ use crate::state::recovery::Risk;
 use crate::state::{Command, ConfigMap, ElectionKind, ReplicasFailed, bucket};
 use purlin_admin_api::rebalance::Work;
 use purlin_base::env::rng::Seeded;
-use purlin_base::types::{NodeId, Offset, PartitionIndex};
+use purlin_base::types::{NodeId, Offset, PartitionId, PartitionIndex};
 
 const TOPICS: [&str; 3] = ["a", "b", "__consumer_offsets"];
 
@@ -192,7 +192,7 @@ impl Walk {
                 let command = ReplicasFailed {
                     node_id: replica,
                     broker_epoch: self.recorder.epoch(replica),
-                    partitions: vec![(topic, topic_partition.1)],
+                    partitions: vec![PartitionId::new(topic, topic_partition.1)],
                     usable: self.random.chance(70),
                 };
                 self.recorder.propose(Command::ReplicasFailed(command));
