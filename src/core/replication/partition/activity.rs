@@ -1,50 +1,54 @@
 //! Which partitions the periodic passes have to visit, so that idle ones cost nothing.
 //!
 //! Invariants:
-//! - A partition rests, which means that those passes skip it, only after a while without any
-//!   input, and with nothing left to flush, checkpoint, replicate, repair or report.
+//! - A partition becomes inactive, which means that those passes skip it, only after a while
+//!   without any input, and with nothing left to flush, checkpoint, replicate, repair or report.
 //! - Any input other than a tick, and any corruption that is found, makes it active again, under
 //!   its lock.
-//! - Compaction, tiering and the scrub change a resting partition's files without waking it. The
+//! - Compaction, tiering and the scrub change an inactive partition's files without waking it. The
 //!   next checkpoint flushes those changes.
 
-use super::key::Key;
 use crate::replica::{self, Input, State};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Time without an input after which periodic passes may leave a partition out.
 pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 
-/// The keys of a table's partitions that are not resting.
+/// The keys of a table's partitions that are active.
 #[derive(Debug, Default)]
-pub(super) struct Active(Mutex<BTreeSet<Key>>);
+pub(super) struct ActivePartitions(Mutex<BTreeSet<PartitionId>>);
 
-impl Active {
-    pub(super) fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
+impl ActivePartitions {
+    pub(super) fn keys(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
         self.0.lock()
     }
 }
 
+/// Whether periodic passes visit a partition. They skip only an inactive one.
 #[derive(Debug, Default)]
 pub(super) enum Activity {
+    /// An input has arrived since the last pass.
     #[default]
     Busy,
+    /// No input has arrived since this time.
     Quiet {
         since_ms: i64,
     },
-    Resting(Arc<Active>, Key),
+    /// The partition has left this set, and rejoins it at the next input.
+    Inactive(Arc<ActivePartitions>, PartitionId),
 }
 
 impl Activity {
     /// Marks the partition active. It must precede every input other than a tick.
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
-        if let Self::Resting(active, key) = std::mem::take(self) {
+        if let Self::Inactive(active, key) = std::mem::take(self) {
             active.keys().insert(key);
-            // The followers were caught up throughout the rest. Without this tick, the first new
-            // record would make them count as lagging.
+            // The followers were caught up while the partition was inactive. Without this tick, the
+            // first new record would make them count as lagging.
             let tick = Input::Tick { now_ms: clock.monotonic_ms() };
             let effects = replica::step(state, tick);
             purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");

@@ -19,47 +19,47 @@ pub(super) const READ_AHEAD_MS_MAX: u64 = 2_000;
 
 /// Detects sequential reads of a partition's old records, and holds the piece that is next.
 #[derive(Debug, Default)]
-pub(super) struct Ahead(Mutex<Slot>);
+pub(super) struct ReadAhead(Mutex<ReadAheadState>);
 
 #[derive(Debug, Default)]
-struct Slot {
+struct ReadAheadState {
     /// Where the last read from the disk ended.
-    ended: Option<Offset>,
-    expected: Option<Expected>,
+    last_read_end: Option<Offset>,
+    pending: Option<PendingRead>,
 }
 
 /// A piece that is being read ahead, or has been.
 #[derive(Debug)]
-struct Expected {
+struct PendingRead {
     from: Offset,
     piece: oneshot::Receiver<Piece>,
 }
 
-impl Ahead {
+impl ReadAhead {
     /// Waits for the piece that is read ahead for this plan, if there is one.
     pub(super) async fn take(&self, plan: &ReadPlan) -> Option<Bytes> {
-        let expected = self.0.lock().expected.take_if(|one| one.from == plan.from())?;
-        plan.take(expected.piece.await.ok()?)
+        let pending = self.0.lock().pending.take_if(|pending| pending.from == plan.from())?;
+        plan.take(pending.piece.await.ok()?)
     }
 
-    /// Whether something was read ahead for this plan.
-    pub(super) fn expects(&self, plan: &ReadPlan) -> bool {
-        self.0.lock().expected.as_ref().is_some_and(|expected| expected.from == plan.from())
+    /// Whether a piece was read ahead for this plan.
+    pub(super) fn has_pending(&self, plan: &ReadPlan) -> bool {
+        self.0.lock().pending.as_ref().is_some_and(|pending| pending.from == plan.from())
     }
 
     /// Notes where a read began and ended. Returns whether it continued the previous read.
     pub(super) fn note_read(&self, from: Offset, next: Offset) -> bool {
-        self.0.lock().ended.replace(next) == Some(from)
+        self.0.lock().last_read_end.replace(next) == Some(from)
     }
 
     /// Notes that the piece at `from` is being read.
-    pub(super) fn set_expected(&self, from: Offset, piece: oneshot::Receiver<Piece>) {
-        self.0.lock().expected = Some(Expected { from, piece });
+    pub(super) fn set_pending(&self, from: Offset, piece: oneshot::Receiver<Piece>) {
+        self.0.lock().pending = Some(PendingRead { from, piece });
     }
 
-    pub(super) fn forget(&self, from: Offset) {
+    pub(super) fn discard(&self, from: Offset) {
         // The piece is bound to a name, so that it is freed after the lock is released.
-        let forgotten = self.0.lock().expected.take_if(|one| one.from == from);
-        drop(forgotten);
+        let discarded = self.0.lock().pending.take_if(|pending| pending.from == from);
+        drop(discarded);
     }
 }

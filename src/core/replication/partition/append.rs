@@ -1,9 +1,10 @@
-//! The leader's appends: those of producers, coordinators, restores and mirrors.
+//! The leader's appends: those of producers, coordinators, restores, and copies of upstream
+//! partitions.
 //!
 //! Invariants:
 //! - Leadership and the minimum ISR are checked under the same lock as the append, so a deposed
 //!   leader writes nothing.
-//! - Batches get their offsets in the order of the calls. Restored and mirrored batches keep
+//! - Batches get their offsets in the order of the calls. Restored and copied batches keep
 //!   theirs.
 //! - An append is not yet a commit: [`super::Group`] waits for the high watermark.
 
@@ -40,7 +41,7 @@ impl Acks {
     }
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the first record; of the original batch, for a duplicate.
@@ -82,7 +83,7 @@ impl Partition {
         EpochLeader { partition: self, epoch }
     }
 
-    /// The epoch in which this node leads, and the high watermark; nothing on a follower.
+    /// The epoch in which this node leads, and the high watermark; `None` on a follower.
     #[must_use]
     pub fn leadership(&self) -> Option<(LeaderEpoch, Offset)> {
         let inner = self.lock();
@@ -109,7 +110,7 @@ impl Partition {
         append: impl FnOnce(&mut Inner, Incoming) -> T,
     ) -> T {
         let batch = batch.into();
-        let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
+        let config = || Some(self.lock().leader_log(LeaderEpoch::NONE).ok()?.config().clone());
         let batch = match batch.is_expensive().then(config).flatten() {
             Some(config) => batch.checked(&config, origin, self.clock.now()),
             None => batch,
@@ -118,8 +119,9 @@ impl Partition {
     }
 }
 
-/// A leader within one leader epoch, as coordinators, share groups and mirrors use it. They have
-/// loaded their state in that epoch, so every call fails once it is over.
+/// A leader within one leader epoch, as coordinators, share groups and copiers of an upstream
+/// partition use it. They have loaded their state in that epoch, so every call fails once it is
+/// over.
 #[derive(Debug, Clone, Copy)]
 pub struct EpochLeader<'a> {
     partition: &'a Partition,
@@ -130,7 +132,7 @@ impl EpochLeader<'_> {
     /// The offsets, if this node leads in this epoch. A negative epoch is not checked.
     pub fn offsets(&self) -> Result<Offsets, Error> {
         let inner = self.partition.lock();
-        Ok(inner.visible(inner.led_log(self.epoch)?).offsets())
+        Ok(inner.visible(inner.leader_log(self.epoch)?).offsets())
     }
 
     /// As [`Partition::append`] with [`Acks::All`], but only in this epoch.
@@ -173,7 +175,8 @@ impl EpochLeader<'_> {
         })
     }
 
-    /// As [`Partition::restore`], for a mirror that copies in this epoch.
+    /// As [`Partition::restore`], for batches that are copied from an upstream partition in this
+    /// epoch.
     pub fn append_mirrored(&self, batches: Vec<u8>) -> Result<Appended, Error> {
         let batches = RestoredBatches::mirrored(batches)?;
         self.partition.change(|inner| inner.restore(batches, self.epoch))
@@ -201,7 +204,7 @@ impl Inner {
         }
         // A handover pauses only clients. Coordinators always wait for the commit, and would take a
         // refusal to mean that their leader epoch is over.
-        if matches!(origin, Origin::Client) && self.acks_granted(acks) != Some(acks) {
+        if matches!(origin, Origin::Client) && self.effective_acks(acks) != Some(acks) {
             return Err(Error::NotLeader);
         }
         let leader_epoch = self.replica.leader_epoch();
@@ -212,22 +215,22 @@ impl Inner {
         }
         let batch = if acks == Acks::All { batch } else { batch.written_at_once() };
         match log.append_incoming(batch, leader_epoch, origin) {
-            Ok(done) => {
+            Ok(stored) => {
                 let end = log.log_end_offset();
                 if acks == Acks::Leader {
-                    self.handover.note_acknowledged(leader_epoch, done.last_offset.next());
+                    self.handover.note_acknowledged(leader_epoch, stored.last_offset.next());
                 }
-                if !done.duplicate {
+                if !stored.duplicate {
                     self.step(Input::Appended { end });
                     self.deferred.flush_can_wait = self.replica.awaits_followers();
-                    self.deferred.offer(Batch { base: done.base_offset, end, bytes: done.bytes });
+                    self.deferred.push_batch(Batch { base: stored.base_offset, end, bytes: stored.bytes });
                 }
                 Ok(Appended {
-                    base_offset: done.base_offset,
-                    last_offset: done.last_offset,
-                    append_time: done.append_time,
-                    log_start_offset: self.history.start_below(done.log_start_offset),
-                    duplicate: done.duplicate,
+                    base_offset: stored.base_offset,
+                    last_offset: stored.last_offset,
+                    append_time: stored.append_time,
+                    log_start_offset: self.history.start_across_tiers(stored.log_start_offset),
+                    duplicate: stored.duplicate,
                     leader_epoch,
                 })
             }

@@ -19,26 +19,26 @@ pub struct ChangeCount(u64);
 
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The count is written only under the lock of `watching`.
+    /// The count is written only under the lock of `registry`.
     count: AtomicU64,
-    watching: Mutex<Watching>,
+    registry: Mutex<WatcherRegistry>,
 }
 
 #[derive(Debug, Default)]
-struct Watching {
+struct WatcherRegistry {
     last_id: u64,
     by_id: BTreeMap<u64, Box<dyn Watcher>>,
 }
 
 impl Changes {
-    pub(super) fn announce(&self) {
+    pub(super) fn notify_watchers(&self) {
         let watchers = {
-            let mut watching = self.watching.lock();
+            let mut registry = self.registry.lock();
             self.count.fetch_add(1, Ordering::Release);
-            if watching.by_id.is_empty() {
+            if registry.by_id.is_empty() {
                 return;
             }
-            std::mem::take(&mut watching.by_id)
+            std::mem::take(&mut registry.by_id)
         };
         watchers.values().for_each(|watcher| watcher.changed());
     }
@@ -59,14 +59,14 @@ impl Changes {
     }
 
     fn add(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<u64> {
-        let mut watching = self.watching.lock();
-        watching.last_id += 1;
-        let id = watching.last_id;
+        let mut registry = self.registry.lock();
+        registry.last_id += 1;
+        let id = registry.last_id;
         if self.count() != seen {
-            drop(watching);
+            drop(registry);
             watcher.changed();
-        } else if watching.by_id.len() < WATCHERS_PER_PARTITION_MAX {
-            watching.by_id.insert(id, watcher);
+        } else if registry.by_id.len() < WATCHERS_PER_PARTITION_MAX {
+            registry.by_id.insert(id, watcher);
         } else {
             return None;
         }
@@ -84,7 +84,7 @@ pub struct ChangeGuard {
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
         if let Some(changes) = self.changes.upgrade() {
-            changes.watching.lock().by_id.remove(&self.id);
+            changes.registry.lock().by_id.remove(&self.id);
         }
     }
 }
@@ -106,12 +106,12 @@ mod tests {
         let seen = changes.count();
         changes.add(seen, Box::new(Arc::clone(&calls)));
         assert_eq!(calls.load(Ordering::Relaxed), 0);
-        changes.announce();
-        changes.announce();
+        changes.notify_watchers();
+        changes.notify_watchers();
         assert_eq!(calls.load(Ordering::Relaxed), 1);
 
         changes.add(seen, Box::new(Arc::clone(&calls)));
         assert_eq!(calls.load(Ordering::Relaxed), 2);
-        assert!(changes.watching.lock().by_id.is_empty());
+        assert!(changes.registry.lock().by_id.is_empty());
     }
 }

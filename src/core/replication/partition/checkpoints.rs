@@ -51,14 +51,14 @@ impl Checkpoints<'_> {
         let log = inner.log.as_ref()?;
         let log_start = log.log_start_offset();
         let compacted = log.compaction_progress().upto();
-        inner.promise.note_checkpoint(flushed);
+        inner.stored_recovery_point.note_checkpoint(flushed);
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
 
-    /// Takes note that the checkpoint files now promise only `flushed`, which is less than
+    /// Notes that the checkpoint files now record only `flushed`, which is less than
     /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
     pub fn checkpointed_at(&self, flushed: Offset) {
-        self.0.lock().promise.note_checkpoint(flushed);
+        self.0.lock().stored_recovery_point.note_checkpoint(flushed);
     }
 
     /// Writes the files of this partition that a later recovery point builds on. Waits for the disk
@@ -79,7 +79,7 @@ impl Checkpoints<'_> {
             purlin_base::warn!(partition = %self.0.name, %error, "checkpoint not written; recovery takes longer");
         }
         self.record_recovery_point();
-        self.flush_if_resting();
+        self.flush_if_inactive();
     }
 
     /// Writes the recovery point to `durable-offsets`.
@@ -118,12 +118,12 @@ impl Checkpoints<'_> {
         }
     }
 
-    /// Requests a flush if the partition rests and its log is not flushed. The periodic flush skips
-    /// resting partitions.
-    fn flush_if_resting(&self) {
+    /// Requests a flush if the partition is inactive and its log is not flushed. The periodic flush
+    /// skips inactive partitions.
+    fn flush_if_inactive(&self) {
         let is_due = {
             let inner = self.0.lock();
-            matches!(inner.activity, Activity::Resting(..))
+            matches!(inner.activity, Activity::Inactive(..))
                 && inner.log.as_ref().is_some_and(|log| !log.durability().is_flushed())
         };
         if is_due {

@@ -28,9 +28,9 @@ pub struct CompactionNeed {
 
 /// Gives a compaction round access to the log. Access ends when the replica stops or closes, or
 /// when the round's tombstone expiry is no longer allowed.
-struct Target<'a>(&'a Partition, Expiry);
+struct RoundTarget<'a>(&'a Partition, Expiry);
 
-impl CompactTarget for Target<'_> {
+impl CompactTarget for RoundTarget<'_> {
     fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T> {
         let mut inner = self.0.lock();
         let is_revoked = matches!(self.1, Expiry::Below(limit) if !inner.may_expire_below(limit));
@@ -57,7 +57,7 @@ impl Compaction<'_> {
     /// As [`Self::due`], on a disk with `usable_bytes` left.
     pub fn need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(CompactionNeed::default()) };
-        let look = |log: &mut Log| {
+        let assess = |log: &mut Log| {
             if !log.config().compact {
                 return Ok(CompactionNeed::default());
             }
@@ -68,15 +68,15 @@ impl Compaction<'_> {
                 log.seal_for_compaction((usable_bytes / 2).max(URGENT_SEGMENT_BYTES_MIN))?;
             let ratio_min =
                 log.config().dirty_ratio_min.min(if is_urgent { URGENT_RATIO } else { 1.0 });
-            let due = log.compaction().dirtiness(stable)?.filter(|found| {
-                found.dirty_bytes > 0 && (found.is_overdue || found.ratio() > ratio_min)
+            let due = log.compaction().dirtiness(stable)?.filter(|dirty| {
+                dirty.dirty_bytes > 0 && (dirty.is_overdue || dirty.ratio() > ratio_min)
             });
-            let lacks_space = due.is_some_and(|found| found.dirty_bytes >= usable_bytes / 2);
+            let lacks_space = due.is_some_and(|dirty| dirty.dirty_bytes >= usable_bytes / 2);
             Ok(CompactionNeed { due, has_sealed, lacks_space })
         };
-        let looked: Option<Result<_, purlin_storage::Error>> =
-            Target(self.0, Expiry::Deferred).with_log(look);
-        let need = looked.transpose().map_err(|error| self.failed(error))?.unwrap_or_default();
+        let assessment: Option<Result<_, purlin_storage::Error>> =
+            RoundTarget(self.0, Expiry::Deferred).with_log(assess);
+        let need = assessment.transpose().map_err(|error| self.handle_failure(error))?.unwrap_or_default();
         if need.has_sealed {
             self.0.request_flush();
         }
@@ -110,12 +110,12 @@ impl Compaction<'_> {
             Expiry::Below(limit) if !self.0.lock().may_expire_below(limit) => Expiry::Deferred,
             other => other,
         };
-        let result = compact::compact(&Target(self.0, expiry), &limits, expiry, pace);
+        let result = compact::compact(&RoundTarget(self.0, expiry), &limits, expiry, pace);
         self.0.compactions.fetch_add(1, Ordering::Release);
         match result {
-            Ok(done) => Ok(done),
+            Ok(compacted) => Ok(compacted),
             Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => Ok(None),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.handle_failure(error)),
         }
     }
 
@@ -127,9 +127,9 @@ impl Compaction<'_> {
 
     /// Handles a failed round. Corruption is repaired from other replicas, and a failed log stops
     /// its replica. Any other error affects only the compaction.
-    fn failed(&self, error: purlin_storage::Error) -> Error {
+    fn handle_failure(&self, error: purlin_storage::Error) -> Error {
         if matches!(error, purlin_storage::Error::Corrupt { .. }) {
-            self.0.integrity().found_corruption(&error);
+            self.0.integrity().record_corruption(&error);
         }
         self.0.change(Inner::fail_if_log_did);
         error.into()

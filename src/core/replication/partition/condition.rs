@@ -3,11 +3,12 @@
 //! Invariant: neither a failure nor closing can be undone, and the first failure's reason is kept.
 //! Reopening creates a new replica.
 
+/// The failure, closing and repair flags of one replica.
 #[derive(Debug)]
-pub(super) struct Condition {
-    storage: Storage,
+pub(super) struct ReplicaCondition {
+    storage: StorageState,
     /// The log is about to be closed or retired.
-    is_ending: bool,
+    is_closing: bool,
     /// The log has corruption that only truncating and fetching again can repair.
     must_refetch: bool,
     /// A flush found no file descriptor or space, and has to be repeated.
@@ -15,29 +16,29 @@ pub(super) struct Condition {
 }
 
 #[derive(Debug)]
-enum Storage {
+enum StorageState {
     Working,
-    Failed { reason: String, is_disk_excused: bool, is_report_due: bool },
+    Failed { reason: String, is_disk_healthy: bool, is_report_due: bool },
 }
 
-impl Condition {
+impl ReplicaCondition {
     pub(super) fn new(must_refetch: bool) -> Self {
         Self {
-            storage: Storage::Working,
-            is_ending: false,
+            storage: StorageState::Working,
+            is_closing: false,
             must_refetch,
             is_flush_postponed: false,
         }
     }
 
     pub(super) fn is_usable(&self) -> bool {
-        self.failure().is_none() && !self.is_ending
+        self.failure().is_none() && !self.is_closing
     }
 
     pub(super) fn failure(&self) -> Option<&str> {
         match &self.storage {
-            Storage::Working => None,
-            Storage::Failed { reason, .. } => Some(reason),
+            StorageState::Working => None,
+            StorageState::Failed { reason, .. } => Some(reason),
         }
     }
 
@@ -45,9 +46,9 @@ impl Condition {
     pub(super) fn fail(&mut self, reason: &str) -> bool {
         let is_first = self.failure().is_none();
         if is_first {
-            self.storage = Storage::Failed {
+            self.storage = StorageState::Failed {
                 reason: reason.to_owned(),
-                is_disk_excused: false,
+                is_disk_healthy: false,
                 is_report_due: false,
             };
         }
@@ -56,25 +57,25 @@ impl Condition {
 
     /// Records that the disk did not cause the failure, as when a corrupt log yields its
     /// leadership.
-    pub(super) fn excuse_disk(&mut self) {
-        if let Storage::Failed { is_disk_excused, .. } = &mut self.storage {
-            *is_disk_excused = true;
+    pub(super) fn mark_disk_healthy(&mut self) {
+        if let StorageState::Failed { is_disk_healthy, .. } = &mut self.storage {
+            *is_disk_healthy = true;
         }
     }
 
-    pub(super) fn is_disk_excused(&self) -> bool {
-        matches!(self.storage, Storage::Failed { is_disk_excused: true, .. })
+    pub(super) fn is_disk_healthy(&self) -> bool {
+        matches!(self.storage, StorageState::Failed { is_disk_healthy: true, .. })
     }
 
     /// Keeps the failure for [`Self::take_report`], because the caller cannot notify the node.
     pub(super) fn defer_report(&mut self) {
-        if let Storage::Failed { is_report_due, .. } = &mut self.storage {
+        if let StorageState::Failed { is_report_due, .. } = &mut self.storage {
             *is_report_due = true;
         }
     }
 
     pub(super) fn take_report(&mut self) -> Option<String> {
-        let Storage::Failed { reason, is_report_due, .. } = &mut self.storage else { return None };
+        let StorageState::Failed { reason, is_report_due, .. } = &mut self.storage else { return None };
         std::mem::take(is_report_due).then(|| reason.clone())
     }
 
@@ -86,12 +87,12 @@ impl Condition {
         std::mem::take(&mut self.is_flush_postponed)
     }
 
-    pub(super) fn end(&mut self) {
-        self.is_ending = true;
+    pub(super) fn begin_closing(&mut self) {
+        self.is_closing = true;
     }
 
-    pub(super) fn is_ending(&self) -> bool {
-        self.is_ending
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing
     }
 
     pub(super) fn begin_refetch(&mut self) {

@@ -18,31 +18,31 @@ const _: () = assert!(SILENCE_MS >= 10 * REPLICA_FETCH_WAIT_MS as i64);
 
 /// When a fetcher last got a response. All its partitions share it, so idle ones cost nothing.
 #[derive(Debug, Default)]
-pub(super) struct Contact {
+pub(super) struct LastResponse {
     responded_ms: AtomicI64,
 }
 
-impl Contact {
+impl LastResponse {
     pub(super) fn renew(&self, now_ms: i64) {
         self.responded_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    fn is_lost(&self, now_ms: i64) -> bool {
+    fn is_stale(&self, now_ms: i64) -> bool {
         now_ms - self.responded_ms.load(Ordering::Relaxed) > SILENCE_MS
     }
 }
 
-/// The `Contact` of the fetcher to which a partition was last assigned.
+/// The `LastResponse` of the fetcher to which a partition was last assigned.
 #[derive(Debug, Default)]
-pub(super) struct Upstream(Mutex<Option<Arc<Contact>>>);
+pub(super) struct LeaderContact(Mutex<Option<Arc<LastResponse>>>);
 
-impl Upstream {
-    pub(super) fn set(&self, contact: &Arc<Contact>) {
+impl LeaderContact {
+    pub(super) fn set(&self, contact: &Arc<LastResponse>) {
         *self.0.lock() = Some(Arc::clone(contact));
     }
 
     pub(super) fn is_silent(&self, now_ms: i64) -> bool {
-        self.0.lock().as_ref().is_some_and(|contact| contact.is_lost(now_ms))
+        self.0.lock().as_ref().is_some_and(|contact| contact.is_stale(now_ms))
     }
 }
 
@@ -52,14 +52,14 @@ mod tests {
 
     #[test]
     fn a_leader_is_silent_from_long_after_its_last_response_until_its_next() {
-        let upstream = Upstream::default();
-        assert!(!upstream.is_silent(60_000), "it has never followed");
-        let contact = Arc::new(Contact::default());
+        let leader_contact = LeaderContact::default();
+        assert!(!leader_contact.is_silent(60_000), "it has never followed");
+        let contact = Arc::new(LastResponse::default());
         contact.renew(60_000);
-        upstream.set(&contact);
-        assert!(!upstream.is_silent(60_000 + SILENCE_MS));
-        assert!(upstream.is_silent(60_001 + SILENCE_MS));
+        leader_contact.set(&contact);
+        assert!(!leader_contact.is_silent(60_000 + SILENCE_MS));
+        assert!(leader_contact.is_silent(60_001 + SILENCE_MS));
         contact.renew(90_000);
-        assert!(!upstream.is_silent(90_000));
+        assert!(!leader_contact.is_silent(90_000));
     }
 }

@@ -1,11 +1,11 @@
 //! Handles corruption in a replica's log: it is never served, and is repaired from another replica.
 //!
 //! Usually a replica keeps its role, and [`super::repair`] replaces the corrupt range. This module
-//! has the *fallback*, which truncates the log and fetches it again. That is needed for compacted
+//! has the *refetch*, which truncates the log and fetches it again. That is needed for compacted
 //! ranges, for ranges that end inside a batch of the leader, and for contents that are wrong
 //! despite their checksums.
 //!
-//! In the fallback, a leader resigns if there is another in-sync replica. A follower fetches from
+//! During a refetch, a leader resigns if there is another in-sync replica. A follower fetches from
 //! where the corruption begins, which makes the leader remove it from the ISR and the ELR. It
 //! truncates its log only once it is out of both, and the leader has confirmed that it relies on
 //! nothing above that offset. It must not truncate while it can still be elected.
@@ -92,7 +92,7 @@ impl Integrity<'_> {
             let Some(Ok(plan)) = self.0.lock().log.as_ref().map(plan) else { return };
             let batches = match plan.execute() {
                 Ok(batches) => batches,
-                Err(error) => return self.found_corruption(&error),
+                Err(error) => return self.record_corruption(&error),
             };
             let Some(next) = super::next_offset(&batches) else { return };
             (from, budget) = (next, budget.saturating_sub(batches.len()));
@@ -104,12 +104,12 @@ impl Integrity<'_> {
     /// be newer than everything that this node wrote before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
         let mut inner = self.0.lock();
-        let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
+        let is_sole_isr_member = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
         let Some(log) = inner.log.as_mut() else { return };
         let Some(offset) = log.epochs().first_after(newest) else { return };
         let name = &self.0.name;
         purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
-        if alone {
+        if is_sole_isr_member {
             // This leader is the whole ISR, so no replica has better records to fetch.
             log.epochs_mut().forget_after(newest);
             let end = log.log_end_offset();
@@ -123,8 +123,8 @@ impl Integrity<'_> {
 
     /// Notes that the leader of `epoch` relies on nothing above `offset` in this replica's log: see
     /// [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
-    pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
-        spawn::in_place(|| self.0.change(|inner| inner.repair(self.0.node, epoch, offset)));
+    pub(super) fn truncate_if_unneeded(&self, epoch: LeaderEpoch, offset: Offset) {
+        spawn::in_place(|| self.0.change(|inner| inner.truncate_corrupt_records(self.0.node, epoch, offset)));
     }
 
     /// Reads cold records for a follower. May wait for the disk.
@@ -144,7 +144,7 @@ impl Integrity<'_> {
     /// Handles a failed read: corruption is recorded, and any other disk fault stops the replica.
     pub(super) fn read_failed(&self, error: &purlin_storage::Error) {
         match error {
-            purlin_storage::Error::Corrupt { .. } => self.found_corruption(error),
+            purlin_storage::Error::Corrupt { .. } => self.record_corruption(error),
             // A shortage of resources is no fault of the disk, so the replica keeps running.
             _ if error.is_shortage() => {}
             _ => self.0.change(|inner| inner.fail_with(error)),
@@ -152,7 +152,7 @@ impl Integrity<'_> {
     }
 
     /// Remembers corruption that a read has found.
-    pub(super) fn found_corruption(&self, error: &purlin_storage::Error) {
+    pub(super) fn record_corruption(&self, error: &purlin_storage::Error) {
         let purlin_storage::Error::Corrupt { offset, .. } = error else { return };
         let mut inner = self.0.lock();
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
@@ -174,7 +174,7 @@ impl Inner {
         self.corruption_changed()
     }
 
-    /// Begins the fallback if the leader's `records` were refused because this log ends inside
+    /// Begins a refetch if the leader's `records` were refused because this log ends inside
     /// their first batch. The leader would otherwise send the same batch forever.
     pub(super) fn refetch_if_split(&mut self, records: &Bytes) {
         let Some(log) = self.log.as_ref() else { return };
@@ -188,7 +188,7 @@ impl Inner {
         }
     }
 
-    /// Begins the fallback, because the batches from `from` on may not end where the leader's do.
+    /// Begins a refetch, because the batches from `from` on may not end where the leader's do.
     pub(super) fn refetch_split(&mut self, from: Offset) {
         let Some(log) = self.log.as_ref() else { return };
         let dir = log.dir().display();
@@ -197,7 +197,7 @@ impl Inner {
         self.corrupt_at(from);
     }
 
-    /// Ends the fallback once a truncation or the log start has removed the corruption.
+    /// Ends the refetch once a truncation or the log start has removed the corruption.
     pub(super) fn end_refetch_if_intact(&mut self) {
         if self.condition.must_refetch()
             && let Some(log) =
@@ -209,21 +209,21 @@ impl Inner {
     }
 
     /// Whether corruption is repaired in place, rather than by truncating and fetching again.
-    pub(super) fn repairs_ranges(&self) -> bool {
+    pub(super) fn repairs_in_place(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
                 log.corrupt_ranges()
                     .first_offset()
-                    .is_none_or(|from| !self.history.would_mix(log, from))
+                    .is_none_or(|from| !self.history.would_mix_compaction(log, from))
             })
     }
 
-    /// Flushes new placeholders, and begins the fallback where it applies.
+    /// Flushes new placeholders, and begins a refetch where it applies.
     pub(super) fn corruption_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.deferred.flush = true;
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
-        if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
+        if let Some(from) = from.filter(|_| !self.repairs_in_place()) {
             // An idle follower has no other reason to tell its leader a new position.
             self.deferred.report = self.replica.follower().map(|follower| FlushReport {
                 leader: follower.leader(),
@@ -274,20 +274,20 @@ impl Inner {
         }
     }
 
-    /// The log end that this follower reports to its leader. In the fallback, that is where the
+    /// The log end that this follower reports to its leader. During a refetch, that is where the
     /// corruption begins, provided that the leader can do without this replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
-        let is_whole = self.replicas.are_all_in_sync();
-        let spared =
-            is_whole || self.replicas.can_spare(node, self.replica.settings().min_insync_replicas);
-        self.refetch_from(log).filter(|_| spared).unwrap_or(end)
+        let is_isr_full = self.replicas.are_all_in_sync();
+        let is_dispensable =
+            is_isr_full || self.replicas.has_min_isr_without(node, self.replica.settings().min_insync_replicas);
+        self.refetch_from(log).filter(|_| is_dispensable).unwrap_or(end)
     }
 
-    /// Where the fallback fetches from, if it applies. A leader serves nothing below the log start.
+    /// Where the refetch fetches from, if it applies. A leader serves nothing below the log start.
     pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
-        let from = log.corrupt_ranges().first_offset().filter(|_| !self.repairs_ranges())?;
+        let from = log.corrupt_ranges().first_offset().filter(|_| !self.repairs_in_place())?;
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
 
@@ -296,8 +296,8 @@ impl Inner {
     /// nothing above `spared_above`, where the corruption begins. The metadata alone is not enough:
     /// the leader may have seen a fetch at the full log end, and be about to propose this replica
     /// for the ISR.
-    fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
-        let safe = !self.replicas.is_electable(node);
+    fn truncate_corrupt_records(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
+        let is_unelectable = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
         let requested = self.log.as_ref().and_then(|log| self.refetch_from(log));
@@ -306,7 +306,7 @@ impl Inner {
             return;
         };
         let end = log.log_end_offset();
-        if !(safe && follows && usable && requested == Some(spared_above)) {
+        if !(is_unelectable && follows && usable && requested == Some(spared_above)) {
             return;
         }
         let dir = log.dir().display();

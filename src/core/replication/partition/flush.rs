@@ -6,7 +6,7 @@
 //! A small flush of a partition that is in sync does not take that lock. Its job comes from the
 //! [inbox](super::inbox), and its result goes back there unless it completes a commit.
 
-use super::inbox::Posted;
+use super::inbox::FlushDisposition;
 use super::{Inner, Partition};
 use crate::replica::Input;
 use purlin_base::env::spawn;
@@ -31,9 +31,9 @@ impl FlushTarget for Partition {
         }
         let Some(mut inner) = self.try_lock_without_delivery() else { return Poll::Pending };
         self.inbox.deliver(&mut inner, None);
-        let is_ending = inner.condition.is_ending();
+        let is_closing = inner.condition.is_closing();
         let started =
-            match inner.log.as_mut().filter(|log| !is_ending && !log.durability().is_flushed()) {
+            match inner.log.as_mut().filter(|log| !is_closing && !log.durability().is_flushed()) {
                 Some(log) => log
                     .flushing()
                     .start_small_flush()
@@ -50,11 +50,11 @@ impl FlushTarget for Partition {
 
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         match job.logged().map(|flush| self.inbox.post_flush(flush)) {
-            Some(Posted::Held) => self.flusher.note_leader_flush(false),
-            Some(Posted::Reported(report)) => {
+            Some(FlushDisposition::Held) => self.flusher.note_leader_flush(false),
+            Some(FlushDisposition::Reported(report)) => {
                 self.notices.flushed_as_follower(&self.name, self.topic_id, report);
             }
-            Some(Posted::Refused) => match self.try_lock_without_delivery() {
+            Some(FlushDisposition::Refused) => match self.try_lock_without_delivery() {
                 Some(inner) => self.end_flush(inner, job, Ok(())),
                 None => return Some(job),
             },
@@ -78,7 +78,7 @@ impl FlushTarget for Partition {
 impl Partition {
     fn start_flush_by(&self, start: fn(&mut Log) -> Option<FlushJob>) -> Option<FlushJob> {
         self.change(|inner| {
-            let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_ending())?);
+            let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_closing())?);
             if job.is_none() {
                 // Either there is nothing to flush, or the log has failed and cannot be flushed.
                 inner.fail_if_log_did();

@@ -7,7 +7,7 @@
 //! - The leader epochs of appended batches never decrease, and never exceed the sender's.
 
 use super::position::{FetchPosition, FollowerStatus};
-use super::{Inner, Order, Partition};
+use super::{Inner, LogAction, Partition};
 use crate::replica::short::{self, Extension};
 use crate::replica::{FetchReply, Input, LogView};
 use bytes::Bytes;
@@ -116,14 +116,14 @@ impl Following<'_> {
         self.apply_response(leader_epoch, fetch_offset, reply, Bytes::new())
     }
 
-    /// As [`Self::append_from_leader`]. `seed` is the leader's snapshot of producer state, which
-    /// the log adopts if it has to restart.
+    /// As [`Self::append_from_leader`]. `producer_snapshot` is the leader's snapshot of producer
+    /// state, which the log adopts if it has to restart.
     pub(super) fn apply_response(
         &self,
         leader_epoch: LeaderEpoch,
         fetch_offset: Offset,
         reply: LeaderResponse,
-        seed: Bytes,
+        producer_snapshot: Bytes,
     ) -> Result<Applied, FollowError> {
         let mut inner = self.0.lock_without_delivery();
         let before = inner.replica.log().start;
@@ -141,7 +141,7 @@ impl Following<'_> {
             }
             reply => {
                 self.0.inbox.deliver(&mut inner, None);
-                inner.take_response(leader_epoch, fetch_offset, reply, seed)
+                inner.apply_on_slow_path(leader_epoch, fetch_offset, reply, producer_snapshot)
             }
         };
         let start_moved = inner.replica.log().start != before;
@@ -168,8 +168,8 @@ impl Inner {
             log.epochs().latest()
         };
         // A repair needs the leader to confirm that the logs agree. An idle leader responds only if
-        // it has news, so the follower claims not to know the high watermark.
-        let needs_response = !follower.is_matched() && self.repairs_ranges();
+        // something has changed, so the follower claims not to know the high watermark.
+        let needs_response = !follower.is_matched() && self.repairs_in_place();
         let high_watermark =
             if needs_response { Offset::NONE } else { self.replica.high_watermark() };
         let position = FetchPosition {
@@ -199,19 +199,19 @@ impl Inner {
     ) -> bool {
         self.condition.is_usable()
             && short::continues(&self.replica, epoch, fetch_offset, log_start)
-            && self.log.as_ref().is_some_and(|log| !self.history.is_overtaken(log, epoch))
+            && self.log.as_ref().is_some_and(|log| !self.history.may_lack_tombstones(log, epoch))
     }
 
-    fn take_response(
+    fn apply_on_slow_path(
         &mut self,
         leader_epoch: LeaderEpoch,
         fetch_offset: Offset,
         reply: LeaderResponse,
-        seed: Bytes,
+        producer_snapshot: Bytes,
     ) -> Result<Applied, FollowError> {
         let log = match (self.condition.failure(), &self.log) {
             (Some(reason), _) => return stopped(reason),
-            (None, Some(log)) if !self.condition.is_ending() => log,
+            (None, Some(log)) if !self.condition.is_closing() => log,
             _ => return stopped("the partition is closed"),
         };
         let (reply, records) = match reply {
@@ -220,10 +220,10 @@ impl Inner {
             }
             LeaderResponse::Diverging { epoch, end, log_start } => {
                 let local = log.epoch_end_offset(epoch);
-                (FetchReply::Diverging { epoch, end, log_start, local }, seed)
+                (FetchReply::Diverging { epoch, end, log_start, local }, producer_snapshot)
             }
             LeaderResponse::OutOfRange { start, end } => {
-                (FetchReply::OutOfRange { start, end }, seed)
+                (FetchReply::OutOfRange { start, end }, producer_snapshot)
             }
         };
         // If the leader rejects the log up to its corruption, it rejects the whole log too.
@@ -231,12 +231,12 @@ impl Inner {
             && self.refetch_from(log) == Some(fetch_offset);
         let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
         self.step(Input::FetchResponded { leader_epoch, fetch_offset, reply });
-        let mut orders = std::mem::take(&mut self.deferred.orders);
+        let mut log_actions = std::mem::take(&mut self.deferred.log_actions);
         if let (FetchReply::Records { log_start, .. }, Some(log)) = (reply, &self.log)
-            && orders.contains(&Order::Append)
-            && self.history.is_overtaken(log, leader_epoch)
+            && log_actions.contains(&LogAction::Append)
+            && self.history.may_lack_tombstones(log, leader_epoch)
         {
-            orders = [Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }].into();
+            log_actions = [LogAction::CopyFromScratch { at: log_start.max(log.log_start_offset()) }].into();
         }
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
@@ -245,22 +245,22 @@ impl Inner {
             // watermark can be a loss.
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
-            for order in &mut orders {
-                if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = order
+            for action in &mut log_actions {
+                if let LogAction::Truncate { to, unclean } | LogAction::Restart { at: to, unclean } = action
                 {
                     *unclean = *unclean && !self.log_trust.has_only_holes(log, *to..upto);
                 }
             }
         }
         let mut applied = Applied::Stale;
-        for &order in &orders {
-            let done = match order {
-                Order::Append => self.execute_order(order, leader_epoch, &records),
-                _ => spawn::in_place(|| self.execute_order(order, leader_epoch, &records)),
+        for &action in &log_actions {
+            let outcome = match action {
+                LogAction::Append => self.execute_action(action, leader_epoch, &records),
+                _ => spawn::in_place(|| self.execute_action(action, leader_epoch, &records)),
             };
-            match done? {
+            match outcome? {
                 Applied::Stale => {}
-                done => applied = done,
+                outcome => applied = outcome,
             }
         }
         Ok(self.with_lag(applied))
@@ -272,7 +272,7 @@ impl Inner {
             *behind = self
                 .replica
                 .follower()
-                .is_some_and(|f| f.leader_watermark() > self.replica.log().end);
+                .is_some_and(|follower| follower.leader_watermark() > self.replica.log().end);
             if !*behind && *bytes == 0 {
                 self.forget_missing_tail();
             }
@@ -280,73 +280,73 @@ impl Inner {
         applied
     }
 
-    /// Carries out one order on the log. A truncation first quarantines the records that may have
+    /// Carries out one action on the log. A truncation first quarantines the records that may have
     /// been acknowledged.
-    fn execute_order(
+    fn execute_action(
         &mut self,
-        order: Order,
+        action: LogAction,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
     ) -> Result<Applied, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         let promised = self.handover.promised(&self.replica);
-        // The offset from which records are quarantined, and why, if the order may remove
+        // The offset from which records are quarantined, and why, if the action may remove
         // acknowledged ones.
-        let at_risk = match order {
-            Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {
+        let at_risk = match action {
+            LogAction::Truncate { to, unclean: true } | LogAction::Restart { at: to, unclean: true } => {
                 Some((to, Reason::Committed))
             }
-            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+            LogAction::Truncate { to, .. } | LogAction::Restart { at: to, .. }
                 if self.log_trust.missed_election() =>
             {
                 Some((to, Reason::Unconfirmed))
             }
-            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+            LogAction::Truncate { to, .. } | LogAction::Restart { at: to, .. }
                 if super::handover::breaks_promise(log, promised, to) =>
             {
                 super::handover::warn_of_loss(log, to);
                 Some((to, Reason::Unconfirmed))
             }
-            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+            LogAction::Truncate { to, .. } | LogAction::Restart { at: to, .. }
                 if self.log_trust.was_recovered(to) =>
             {
                 Some((to, Reason::Divergent))
             }
             _ => None,
         };
-        let (to, unclean, is_reset) = match order {
-            Order::Append => {
+        let (to, unclean, is_reset) = match action {
+            LogAction::Append => {
                 return self.append_fetched(leader_epoch, records, |inner, end| {
                     if end > inner.replica.log().end {
                         inner.step(Input::Appended { end });
                     }
                 });
             }
-            Order::RaiseStart(start) => {
+            LogAction::RaiseStart(start) => {
                 let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
                 self.start_raised(start);
-                // This order says nothing new about the records.
+                // This action says nothing new about the records.
                 return Ok(Applied::Stale);
             }
-            Order::Truncate { to, .. } if to < log.compaction_progress().upto() => {
+            LogAction::Truncate { to, .. } if to < log.compaction_progress().upto() => {
                 // Compaction may have removed records in favour of those that are now truncated.
                 // The leader may still have them, so only a copy from the log start is sure to be
                 // complete.
                 (log.log_start_offset(), true, true)
             }
-            Order::Truncate { to, unclean } => (to, unclean, false),
-            Order::Restart { at, unclean } => (at, unclean, true),
-            Order::CopyAfresh { at } => (at, false, true),
+            LogAction::Truncate { to, unclean } => (to, unclean, false),
+            LogAction::Restart { at, unclean } => (at, unclean, true),
+            LogAction::CopyFromScratch { at } => (at, false, true),
         };
-        if self.promise.forbids(to) {
+        if self.stored_recovery_point.must_announce_truncation(to) {
             // The checkpoint must be lowered first. The leader repeats its response to the next
             // fetch.
-            self.promise.announce_truncation(to);
+            self.stored_recovery_point.announce_truncation(to);
             self.deferred.recovery_point_lowered = true;
             return Ok(Applied::Truncated);
         }
-        if let Order::CopyAfresh { .. } = order {
+        if let LogAction::CopyFromScratch { .. } = action {
             purlin_base::warn!(
                 dir = %log.dir().display(), end = %log.log_end_offset(),
                 horizon = %self.history.horizon(),
@@ -355,14 +355,14 @@ impl Inner {
         } else {
             report_truncation(log, to, unclean);
         }
-        let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
-        let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
-        let is_restart = matches!(order, Order::Restart { .. });
-        let own =
+        let quarantined = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
+        let diverges = !matches!(action, LogAction::CopyFromScratch { .. }) && to < log.log_end_offset();
+        let is_restart = matches!(action, LogAction::Restart { .. });
+        let local_snapshot =
             if is_reset && !is_restart { log.producer_state().snapshot_below(to) } else { None };
-        let seed: &[u8] = if is_restart { records } else { own.as_deref().unwrap_or_default() };
-        let truncated = saved
-            .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
+        let producer_snapshot: &[u8] = if is_restart { records } else { local_snapshot.as_deref().unwrap_or_default() };
+        let truncated = quarantined
+            .and_then(|()| if is_reset { log.restart_at(to, producer_snapshot) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.
             .and_then(
                 |()| if diverges { log.corruption_marks().forget_missing_tail() } else { Ok(()) },
@@ -372,20 +372,20 @@ impl Inner {
         Ok(Applied::Truncated)
     }
 
-    /// Tells the rules that the log was truncated to `view`.
+    /// Tells the state machine that the log was truncated to `view`.
     pub(super) fn on_truncated(&mut self, view: LogView) {
-        self.promise.end_truncation();
+        self.stored_recovery_point.end_truncation();
         self.log_trust.truncate(view.end);
         self.history.on_truncated();
         self.end_refetch_if_intact();
-        self.deferred.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
+        self.deferred.recovery_point_lowered |= self.stored_recovery_point.exceeds(self.recovery_point());
         self.step(Input::Truncated(view));
         self.deferred.wake = true;
     }
 
-    /// What a checkpoint may promise now.
+    /// The recovery point that a checkpoint may record now.
     pub(super) fn recovery_point(&self) -> Offset {
-        self.promise.next(self.log.as_ref().map(|log| log.durability().recovery_point()))
+        self.stored_recovery_point.next_checkpoint(self.log.as_ref().map(|log| log.durability().recovery_point()))
     }
 
     /// Appends the leader's records, and calls `step` with the new log end, even if none or only
@@ -403,11 +403,11 @@ impl Inner {
             step(self, end);
             return checked.map(|()| Applied::Records { bytes: 0, behind: false });
         }
-        self.promise.end_truncation();
+        self.stored_recovery_point.end_truncation();
         let appended = append(log, records);
         let end = log.log_end_offset();
         self.deferred.recovery_point_lowered |=
-            self.promise.exceeds(log.durability().recovery_point());
+            self.stored_recovery_point.exceeds(log.durability().recovery_point());
         self.deferred.appended_bytes += records.len() as u64;
         step(self, end);
         match appended {
@@ -444,10 +444,10 @@ fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
     let start = log.log_start_offset();
     let end = log.log_end_offset();
     let first = (start == end).then(|| BatchIter::new(records).next()?.ok()).flatten();
-    let reaches_back = first
+    let straddling_batch = first
         .map(|batch| batch.0)
         .filter(|first| first.base_offset < start && first.last_offset() >= start);
-    let Some(first) = reaches_back else {
+    let Some(first) = straddling_batch else {
         return log.append_as_follower(records.clone(), Origin::Replica);
     };
     let failed = |error: purlin_storage::Error| AppendError::Failed(error.to_string());
@@ -463,7 +463,7 @@ fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
     })
 }
 
-/// The offsets of a log that the rules look at.
+/// The offsets of a log that `replica::State` uses.
 pub(super) fn view_of(log: &Log) -> LogView {
     LogView {
         start: log.log_start_offset(),

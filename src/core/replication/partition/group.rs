@@ -58,7 +58,7 @@ impl Group {
         admit_new: impl FnOnce() -> Result<(), KeyError>,
     ) -> Result<Result<Written, Error>, KeyError> {
         partition.append_with(batch, Origin::Client, |inner, batch| {
-            if let (Ok(log), Ok(header)) = (inner.led_log(LeaderEpoch::NONE), batch.header()) {
+            if let (Ok(log), Ok(header)) = (inner.leader_log(LeaderEpoch::NONE), batch.header()) {
                 log.admit_key(header, admit_new)?;
             }
             Ok(self.write(partition, inner, batch, acks))
@@ -88,7 +88,7 @@ impl Group {
         batch: Incoming,
         acks: Acks,
     ) -> Result<Written, Error> {
-        let acks = inner.acks_granted(acks).unwrap_or(acks);
+        let acks = inner.effective_acks(acks).unwrap_or(acks);
         let appended = inner.append(batch, acks, Origin::Client)?;
         let waits = acks == Acks::All;
         if waits {
@@ -101,7 +101,7 @@ impl Group {
         let waiter = self.waiter.get_or_insert_default();
         let row = waiter.add_row();
         let needed = appended.last_offset.next();
-        self.rows.push((partition.myself.clone(), needed));
+        self.rows.push((partition.weak_self.clone(), needed));
         match inner.outcome_of(appended) {
             Some(outcome) => waiter.finish(row, outcome),
             None => inner.waiters.add(needed, waiter, row),

@@ -41,7 +41,7 @@ impl PlannedHandover<'_> {
         })
     }
 
-    /// As [`Self::hand_over`], for a replica that is stopping. `collector` is its node id and
+    /// As [`Self::hand_over`], for a replica that is stopping. `collector` holds its node id and
     /// broker epoch.
     pub fn collect(&self, epoch: LeaderEpoch, collector: (NodeId, BrokerEpoch)) -> Drain {
         self.poll_drain(|handover, state, now_ms| handover.collect(state, epoch, collector, now_ms))
@@ -142,6 +142,7 @@ pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: 
         && !Mutant::StrandedRecordsDropped.is_active()
 }
 
+/// Logs that the records from `from` on are quarantined, although they may be acknowledged.
 pub(super) fn warn_of_loss(log: &Log, from: Offset) {
     purlin_base::error!(
         dir = %log.dir().display(), %from, end = %log.log_end_offset(),
@@ -151,7 +152,7 @@ pub(super) fn warn_of_loss(log: &Log, from: Offset) {
 
 impl Inner {
     /// The acknowledgement that a client's write gets in place of `requested`; `None` to refuse it.
-    pub(super) fn acks_granted(&self, requested: Acks) -> Option<Acks> {
+    pub(super) fn effective_acks(&self, requested: Acks) -> Option<Acks> {
         match self.handover.write_admission(&self.replica, || self.clock.monotonic_ms()) {
             WriteAdmission::Open => Some(requested),
             // A write with `acks=0` is let through, because no client would retry it, and the

@@ -48,7 +48,7 @@ impl Health<'_> {
     /// nothing on a leader.
     #[must_use]
     pub fn has_lost_its_leader(&self) -> bool {
-        self.0.upstream.is_silent(self.0.clock.monotonic_ms())
+        self.0.leader_contact.is_silent(self.0.clock.monotonic_ms())
     }
 
     /// Whether the replica is stopped although its disk works, so that reopening brings it back.
@@ -57,7 +57,7 @@ impl Health<'_> {
         let inner = self.0.lock();
         let works = |log: &Log| {
             log.log_dir().is_reopenable()
-                || (inner.condition.is_disk_excused() && log.failure().is_none())
+                || (inner.condition.is_disk_healthy() && log.failure().is_none())
         };
         inner.condition.failure().is_some() && inner.log.as_ref().is_some_and(works)
     }

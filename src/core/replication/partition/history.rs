@@ -17,13 +17,13 @@ use purlin_storage::Log;
 use std::ops::Range;
 
 /// The offsets that only the bucket has.
-pub(super) struct Evicted {
+pub(super) struct RemoteOnlyRange {
     pub(super) pointer: Pointer,
     pub(super) offsets: Range<Offset>,
     pub(super) max_timestamp: TimestampMs,
 }
 
-/// What a replica knows about the history that all replicas share.
+/// A replica's copy of the log bounds in the metadata.
 #[derive(Debug, Default)]
 pub(super) struct History {
     bounds: LogBounds,
@@ -32,7 +32,7 @@ pub(super) struct History {
     writers: Writers,
     /// The tombstone horizon when the leader epoch began. An earlier run, or the leader that this
     /// log was copied from, may have dropped any tombstone below it.
-    inherited: Offset,
+    inherited_horizon: Offset,
 }
 
 impl History {
@@ -42,18 +42,18 @@ impl History {
 
     /// Where `log` has to end, if a rewind has withdrawn some of its offsets. `epoch` is the
     /// replica's leader epoch so far.
-    pub(super) fn withdrawn_from(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
+    pub(super) fn rewind_offset(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
         let start = log.log_start_offset();
-        let decided = self.bounds.log_start;
+        let decided_start = self.bounds.log_start;
         if start == log.log_end_offset() {
             // The log is empty after eviction or deletion, and the rewind may have lowered the log
             // start.
-            return (decided < start && epoch < rewind.leader_epoch).then_some(decided);
+            return (decided_start < start && epoch < rewind.leader_epoch).then_some(decided_start);
         }
         let from = rewind.end.max(start);
         (from < log.log_end_offset() && log.epochs().epoch_for(from)? < rewind.leader_epoch)
-            .then_some(if rewind.end < start { decided.min(start) } else { from })
+            .then_some(if rewind.end < start { decided_start.min(start) } else { from })
     }
 
     pub(super) fn bounds(&self) -> &LogBounds {
@@ -61,7 +61,7 @@ impl History {
     }
 
     /// The log start over both tiers, for a replica with this local start.
-    pub(super) fn start_below(&self, local: Offset) -> Offset {
+    pub(super) fn start_across_tiers(&self, local: Offset) -> Offset {
         self.bounds.pointer().map_or(local, |_| self.bounds.start().min(local))
     }
 
@@ -84,7 +84,7 @@ impl History {
 
     /// Whether `log` may lack a tombstone or marker that the leader of `epoch` can no longer send.
     /// It is called before each response of that leader is appended.
-    pub(super) fn is_overtaken(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
+    pub(super) fn may_lack_tombstones(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
         if log.is_pristine() {
             self.copied_in = Some(epoch);
         }
@@ -104,7 +104,7 @@ impl History {
     }
 
     /// Whether a peer's batches at `offset` would not fit the rest of `log`.
-    pub(super) fn would_mix(&self, log: &Log, offset: Offset) -> bool {
+    pub(super) fn would_mix_compaction(&self, log: &Log, offset: Offset) -> bool {
         let is_compacted = log.config().compact && offset < log.compaction_progress().upto();
         self.may_differ_at(offset) || (is_compacted && !Mutant::RepairMixesCompaction.is_active())
     }
@@ -115,29 +115,29 @@ impl History {
 
     /// Takes newer bounds from the metadata. Returns whether a tiered log's start has moved.
     pub(super) fn merge_bounds(&mut self, bounds: LogBounds) -> bool {
-        let known = &mut self.bounds;
-        let before = std::mem::replace(known, known.merged(bounds));
-        before.tier.is_some() && before.start() != known.start()
+        let current = &mut self.bounds;
+        let before = std::mem::replace(current, current.merged(bounds));
+        before.tier.is_some() && before.start() != current.start()
     }
 
     pub(super) fn begin_epoch(&mut self) {
-        self.inherited = self.bounds.tombstone_horizon();
+        self.inherited_horizon = self.bounds.tombstone_horizon();
     }
 
     /// The tombstone horizon when the leader epoch began.
-    pub(super) fn inherited(&self) -> Offset {
-        self.inherited
+    pub(super) fn inherited_horizon(&self) -> Offset {
+        self.inherited_horizon
     }
 
-    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
+    pub(super) fn evicted(&self, log: &Log) -> Option<RemoteOnlyRange> {
         let bounds = self.bounds();
         let tier = bounds.tier?;
-        let offsets = self.start_below(log.log_start_offset())..log.log_start_offset();
+        let offsets = self.start_across_tiers(log.log_start_offset())..log.log_start_offset();
         let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
         // An unclean election moves the local start before the metadata does.
         let is_decided = offsets.end <= bounds.log_start;
         let max_timestamp =
             if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
-        Some(Evicted { pointer, offsets, max_timestamp })
+        Some(RemoteOnlyRange { pointer, offsets, max_timestamp })
     }
 }

@@ -1,4 +1,4 @@
-//! A mailbox through which flush jobs, flush results and followers' acknowledgements pass without
+//! A buffer through which flush jobs, flush results and followers' acknowledgements pass without
 //! the partition's lock.
 //!
 //! An append leaves its flush job here for the flusher. The result of that flush and the followers'
@@ -22,10 +22,11 @@ use purlin_base::types::{NodeId, Offset};
 use purlin_storage::{FlushJob, LoggedFlush};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// The flush and the acknowledgements that wait for the next holder of the partition's lock.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     /// This flag lets the holder of the partition's lock skip the inbox's lock when nothing waits.
-    has_mail: AtomicBool,
+    has_pending: AtomicBool,
     contents: Mutex<Contents>,
 }
 
@@ -52,7 +53,7 @@ enum Flush {
 }
 
 /// What the inbox did with the result of a flush.
-pub(super) enum Posted {
+pub(super) enum FlushDisposition {
     /// The inbox keeps the result, because the leader's commit still waits for its followers.
     Held,
     /// A follower has to send this report to its leader.
@@ -66,12 +67,12 @@ impl Inbox {
         let mut contents = self.contents.lock();
         let output = work(&mut contents);
         let has_fetches = contents.tally().is_some_and(|tally| tally.has_fetches());
-        self.has_mail.store(has_fetches || contents.flush.is_some(), Ordering::Release);
+        self.has_pending.store(has_fetches || contents.flush.is_some(), Ordering::Release);
         output
     }
 
-    pub(super) fn has_mail(&self) -> bool {
-        self.has_mail.load(Ordering::Acquire)
+    pub(super) fn has_pending(&self) -> bool {
+        self.has_pending.load(Ordering::Acquire)
     }
 
     /// The flush job that an append has left.
@@ -83,24 +84,24 @@ impl Inbox {
         }
     }
 
-    pub(super) fn post_flush(&self, flush: LoggedFlush) -> Posted {
+    pub(super) fn post_flush(&self, flush: LoggedFlush) -> FlushDisposition {
         self.with(|contents| {
             let upto = flush.upto();
             if contents.in_flight != Some(upto) && !Mutant::TruncatedFlushReported.is_active() {
-                return Posted::Refused;
+                return FlushDisposition::Refused;
             }
-            let posted = match &mut contents.role {
+            let disposition = match &mut contents.role {
                 Some(Role::Leader(tally)) => match tally.hold(CommitInput::Flushed(upto)) {
-                    Tallied::Held => Posted::Held,
-                    Tallied::Due | Tallied::Irregular => return Posted::Refused,
+                    Tallied::Held => FlushDisposition::Held,
+                    Tallied::Due | Tallied::Irregular => return FlushDisposition::Refused,
                 },
                 Some(Role::Follower(follower_status)) => {
-                    Posted::Reported(follower_status.note_flushed(upto))
+                    FlushDisposition::Reported(follower_status.note_flushed(upto))
                 }
-                None => return Posted::Refused,
+                None => return FlushDisposition::Refused,
             };
             contents.flush = Some(Flush::Ended(flush));
-            posted
+            disposition
         })
     }
 
@@ -134,23 +135,23 @@ impl Inbox {
 
     /// Empties a follower's inbox. Returns the flushed offset that its next step has to take.
     pub(super) fn take_flushed(&self, inner: &mut Inner) -> Option<Offset> {
-        self.has_mail().then(|| self.with(|contents| contents.end_flush(inner)))?
+        self.has_pending().then(|| self.with(|contents| contents.end_flush(inner)))?
     }
 
     /// Runs before the partition's lock is released after a change. It delivers what has arrived
     /// meanwhile, prepares the flush job if only the new append is unflushed, and records the
     /// partition's role. Returns whether the replica leads on the fast path of `replica::short`.
-    pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
+    pub(super) fn refresh(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);
             let epoch = inner.replica.leader_epoch();
             let deferred = &inner.deferred;
-            let is_lone = deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
+            let is_only_unflushed_append = deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
             let Some(log) = inner.log.as_mut().filter(|_| inner.condition.is_usable()) else {
                 *contents = Contents::default();
                 return false;
             };
-            if is_lone && let Some(job) = log.flushing().start_small_flush() {
+            if is_only_unflushed_append && let Some(job) = log.flushing().start_small_flush() {
                 contents.flush = Some(Flush::Prepared(job));
             }
             contents.in_flight = log.durability().flush_in_flight();

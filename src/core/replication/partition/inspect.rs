@@ -23,7 +23,7 @@ pub struct Position {
 /// Why a replica cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// The obstacle is temporary, so the audit can retry.
+    /// The cause is temporary, so the audit can retry.
     Busy(String),
     /// The log start has moved up to this offset.
     Overtaken(Offset),
@@ -41,18 +41,18 @@ pub struct Chunk {
 /// Access to a replica for the audit. Calls fail unless the replica is intact and in the given
 /// leader epoch.
 #[derive(Debug)]
-pub struct Audited<'a> {
+pub struct AuditReads<'a> {
     partition: &'a Partition,
     epoch: LeaderEpoch,
 }
 
 impl Partition {
-    pub fn audit(&self, epoch: LeaderEpoch) -> Audited<'_> {
-        Audited { partition: self, epoch }
+    pub fn audit(&self, epoch: LeaderEpoch) -> AuditReads<'_> {
+        AuditReads { partition: self, epoch }
     }
 }
 
-impl Audited<'_> {
+impl AuditReads<'_> {
     /// The offsets of the replica's log.
     pub fn position(&self) -> Result<Position, Obstacle> {
         let inner = self.partition.lock();
@@ -76,9 +76,9 @@ impl Audited<'_> {
     pub fn read(&self, from: Offset, upto: Offset, bytes_max: usize) -> Result<Chunk, Obstacle> {
         let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.log_dir().job_memory());
         let (plan, memory) = self.partition.lock().audited_log(self.epoch).map(plan)?;
-        let read = memory.read(plan.map_err(|error| self.obstacle(error))?, Queueing::Wait);
+        let read = memory.read(plan.map_err(|error| self.to_audit_error(error))?, Queueing::Wait);
         let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;
-        let batches = read.map_err(|error| self.obstacle(error))?;
+        let batches = read.map_err(|error| self.to_audit_error(error))?;
         let mut headers = BatchIter::new(&batches).map_while(Result::ok);
         let has_transactions = headers.any(|(header, _)| header.is_transactional());
         let aborted = {
@@ -91,11 +91,11 @@ impl Audited<'_> {
             let next = next_offset(&batches).filter(|_| has_transactions);
             next.map_or(Ok(Vec::new()), |next| log.segments().aborted_transactions(from, next))
         };
-        Ok(Chunk { batches, aborted: aborted.map_err(|error| self.obstacle(error))? })
+        Ok(Chunk { batches, aborted: aborted.map_err(|error| self.to_audit_error(error))? })
     }
 
-    fn obstacle(&self, error: purlin_storage::Error) -> Obstacle {
-        self.partition.integrity().found_corruption(&error);
+    fn to_audit_error(&self, error: purlin_storage::Error) -> Obstacle {
+        self.partition.integrity().record_corruption(&error);
         match error {
             purlin_storage::Error::OutOfRange { requested, start, .. } if requested < start => {
                 Obstacle::Overtaken(start)
@@ -108,7 +108,7 @@ impl Audited<'_> {
 
 impl Inner {
     fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, Obstacle> {
-        let unavailable = |why: &str| Err(Obstacle::Unavailable(why.to_owned()));
+        let unavailable = |reason: &str| Err(Obstacle::Unavailable(reason.to_owned()));
         let log = self.log.as_ref().filter(|_| self.condition.is_usable());
         match log {
             None => unavailable("is stopped"),

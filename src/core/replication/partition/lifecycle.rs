@@ -1,19 +1,17 @@
 //! How a partition is opened, takes its role and settings from the metadata, and is closed.
 
-use super::activity::{Active, Activity, PARTITION_QUIET_MS};
-use super::ahead::Ahead;
+use super::activity::{ActivePartitions, Activity, PARTITION_QUIET_MS};
+use super::ahead::ReadAhead;
 use super::follow::view_of;
 use super::log_trust::LogTrust;
-use super::promise::Promise;
+use super::promise::StoredRecoveryPoint;
 use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
 use super::{Checkpoint, DeferredActions, Error, Inner, Notices, Partition};
 use crate::replica::{self, Input, Settings};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
-use purlin_base::types::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
-};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition};
 use purlin_storage::flush::Flusher;
 use purlin_storage::{Log, LogConfig, OpenHints, RecoveryReport};
 use std::collections::BTreeSet;
@@ -94,17 +92,17 @@ impl Partition {
             changes: Arc::default(),
             history: Default::default(),
             activity: Default::default(),
-            condition: super::condition::Condition::new(must_refetch),
+            condition: super::condition::ReplicaCondition::new(must_refetch),
             replicas: Replicas::default(),
             follower_starts: Default::default(),
-            promise: Promise::new(view.flushed),
+            stored_recovery_point: StoredRecoveryPoint::new(view.flushed),
             effects: Vec::new(),
             deferred: DeferredActions::default(),
             progress: Default::default(),
-            rerouted_ms: None,
+            leader_changed_ms: None,
             clock: Arc::clone(&options.clock),
         };
-        let partition = Arc::new_cyclic(|myself| Self {
+        let partition = Arc::new_cyclic(|weak_self| Self {
             name: options.name,
             topic_id: options.topic_id,
             node: options.node,
@@ -113,8 +111,8 @@ impl Partition {
             inbox: Default::default(),
             watchers: Watchers::new(),
             sessions: Sessions::new(),
-            ahead: Ahead::default(),
-            upstream: Default::default(),
+            read_ahead: ReadAhead::default(),
+            leader_contact: Default::default(),
             tiers: Default::default(),
             restore_point: Default::default(),
             dead_letter_bound: Default::default(),
@@ -123,7 +121,7 @@ impl Partition {
             flusher: options.flusher,
             clock: options.clock,
             notices: options.notices,
-            myself: myself.clone(),
+            weak_self: weak_self.clone(),
         });
         Ok((partition, report))
     }
@@ -135,7 +133,7 @@ impl Partition {
         let is_replica = replicas.iter().any(|(replica, _)| *replica == node);
         let now_ms = self.clock.monotonic_ms();
         let mut inner = self.lock();
-        let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
+        let assigned_replicas = Replicas::new(isr.clone(), elr.clone(), replicas.len());
         let leads = leader == node && is_replica;
         // A leader adds a replica to its ISR only once that replica has every committed record.
         let is_readmitted =
@@ -146,11 +144,11 @@ impl Partition {
             inner.forget_missing_tail();
         }
         if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
-            inner.rerouted_ms = Some(now_ms);
+            inner.leader_changed_ms = Some(now_ms);
         }
         if epoch > inner.replica.leader_epoch() {
             // The new leader may have the records that were about to be truncated.
-            inner.promise.end_truncation();
+            inner.stored_recovery_point.end_truncation();
             inner.enter_epoch(leads);
         }
         let is_current = epoch >= inner.replica.leader_epoch();
@@ -166,10 +164,10 @@ impl Partition {
             Input::Follow { leader, epoch }
         });
         if inner.replica.leader_epoch() == epoch {
-            if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
+            if let Some((log, has_peers)) = inner.log.as_mut().zip(assigned_replicas.has_peers()) {
                 log.log_dir_mut().has_peers = has_peers;
             }
-            inner.replicas = decided;
+            inner.replicas = assigned_replicas;
         }
         inner.skip_missing_tail();
         // The followers' progress may have been reset, so their fetch sessions must look again.
@@ -204,8 +202,8 @@ impl Partition {
         self.retry_flush();
     }
 
-    /// Takes the partition out of `active` if it may rest.
-    pub(super) fn deactivate_if_quiet(&self, active: &Arc<Active>) {
+    /// Takes the partition out of `active` if it has had no input for a while and has no work left.
+    pub(super) fn deactivate_if_quiet(&self, active: &Arc<ActivePartitions>) {
         let mut inner = self.lock();
         let now_ms = self.clock.monotonic_ms();
         match inner.activity {
@@ -213,9 +211,9 @@ impl Partition {
             Activity::Quiet { since_ms }
                 if now_ms - since_ms >= PARTITION_QUIET_MS && inner.is_settled() =>
             {
-                let key = (self.topic_id, self.name.partition);
+                let key = PartitionId::new(self.topic_id, self.name.partition);
                 active.keys().remove(&key);
-                inner.activity = Activity::Resting(Arc::clone(active), key);
+                inner.activity = Activity::Inactive(Arc::clone(active), key);
             }
             _ => {}
         }
@@ -229,7 +227,7 @@ impl Partition {
             || inner.log.as_ref().is_some_and(|log| log.durability().has_failed_in_background());
         let failed = inner.condition.take_report();
         drop(inner);
-        self.finish(DeferredActions {
+        self.run_deferred(DeferredActions {
             flush,
             wake: failed.is_some(),
             failed,
@@ -240,7 +238,7 @@ impl Partition {
     /// Asks for a flush of everything appended so far. Topics with `write.caching` flush through
     /// this alone.
     pub fn request_flush(&self) {
-        self.finish(DeferredActions { flush: true, ..DeferredActions::default() });
+        self.run_deferred(DeferredActions { flush: true, ..DeferredActions::default() });
     }
 
     /// Flushes and closes the log. Waiting requests fail with `NotLeader`. Returns what the last
@@ -276,20 +274,20 @@ impl Partition {
     /// flush could consume an error that a later sync of the same file would not report again, or
     /// write into the directory of a new partition with this name.
     fn take_log(&self) -> Option<Log> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let log = loop {
             let mut inner = self.lock();
-            inner.condition.end();
+            inner.condition.begin_closing();
             inner.waiters.fail_all(Outcome::NotLeader);
             let flushing = inner.log.as_ref().is_some_and(|log| log.durability().is_flushing());
-            let log = (!flushing || begun.elapsed() > FLUSH_TIMEOUT).then(|| inner.log.take());
+            let log = (!flushing || started_at.elapsed() > FLUSH_TIMEOUT).then(|| inner.log.take());
             self.release(inner);
             if let Some(log) = log {
                 break log;
             }
             std::thread::sleep(Duration::from_millis(1));
         };
-        self.finish(DeferredActions { wake: true, followers: true, ..DeferredActions::default() });
+        self.run_deferred(DeferredActions { wake: true, followers: true, ..DeferredActions::default() });
         log
     }
 }

@@ -4,7 +4,7 @@
 //! Invariant: the look-ups with `known` in their name report no offset above the local high
 //! watermark. Another replica may have committed more, so the end of the partition is unknown.
 
-use super::history::Evicted;
+use super::history::RemoteOnlyRange;
 use super::{Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition};
 use purlin_base::env::spawn;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -37,10 +37,10 @@ impl Lookups<'_> {
         match spec {
             OffsetSpec::MaxTimestamp | OffsetSpec::Timestamp(_) => {
                 // May read an index and a few batches from the disk.
-                let partition = self.0.myself.upgrade().ok_or(Error::NotLeader)?;
-                let look =
+                let partition = self.0.weak_self.upgrade().ok_or(Error::NotLeader)?;
+                let look_up =
                     move || partition.lock().list_offset(spec, isolation, current_leader_epoch);
-                let local = spawn::blocking("offset by time", look).await;
+                let local = spawn::blocking("offset by time", look_up).await;
                 self.0.tiered().search_evicted(spec, local.ok_or(Error::NotLeader)??).await
             }
             _ => Ok(self.0.lock().list_offset(spec, isolation, current_leader_epoch)?.0),
@@ -58,10 +58,10 @@ impl Lookups<'_> {
         requested_epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), Error> {
         let inner = self.0.lock();
-        let log = inner.led_log(current_leader_epoch)?;
-        let ours = inner.replica.leader_epoch();
-        if requested_epoch == ours {
-            return Ok((ours, log.log_end_offset()));
+        let log = inner.leader_log(current_leader_epoch)?;
+        let local_epoch = inner.replica.leader_epoch();
+        if requested_epoch == local_epoch {
+            return Ok((local_epoch, log.log_end_offset()));
         }
         Ok(log.epoch_end_offset(requested_epoch))
     }
@@ -80,7 +80,7 @@ impl Lookups<'_> {
             drop(inner);
             return self.epoch_end_offset(current_leader_epoch, requested_epoch);
         }
-        Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
+        Ok(inner.replica_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
     /// As [`Self::list_offset`] in any role. A result that later records could change gives
@@ -90,7 +90,7 @@ impl Lookups<'_> {
         spec: OffsetSpec,
         isolation: Isolation,
     ) -> Result<ListedOffset, Error> {
-        let partition = self.0.myself.upgrade().ok_or(Error::NotLeader)?;
+        let partition = self.0.weak_self.upgrade().ok_or(Error::NotLeader)?;
         let look_up = move || {
             let inner = partition.lock();
             let log = inner.readable_log()?;
@@ -105,7 +105,7 @@ impl Lookups<'_> {
         let local = spawn::blocking("offset without a quorum", look_up).await;
         match (spec, self.0.tiered().search_evicted(spec, local.ok_or(Error::NotLeader)??).await?) {
             (OffsetSpec::Timestamp(_), ListedOffset::NOTHING) => Err(Error::OffsetNotAvailable),
-            (_, found) => Ok(found),
+            (_, listed) => Ok(listed),
         }
     }
 
@@ -116,18 +116,18 @@ impl Lookups<'_> {
         spec: OffsetSpec,
         current_leader_epoch: LeaderEpoch,
     ) -> Result<ListedOffset, Error> {
-        let partition = self.0.myself.upgrade().ok_or(Error::NotLeader)?;
+        let partition = self.0.weak_self.upgrade().ok_or(Error::NotLeader)?;
         let look_up = move || {
             let inner = partition.lock();
-            let log = inner.copied_log(current_leader_epoch)?;
-            let found = inner.visible(log).find_offset(spec, Isolation::ReadUncommitted)?;
+            let log = inner.replica_log(current_leader_epoch)?;
+            let listed = inner.visible(log).find_offset(spec, Isolation::ReadUncommitted)?;
             Ok(match spec {
                 OffsetSpec::Latest => ListedOffset {
                     offset: log.log_end_offset(),
                     leader_epoch: inner.replica.leader_epoch(),
-                    ..found
+                    ..listed
                 },
-                _ => found,
+                _ => listed,
             })
         };
         spawn::blocking("offset of a replica", look_up).await.unwrap_or(Err(Error::NotLeader))
@@ -140,8 +140,8 @@ impl Lookups<'_> {
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, Error> {
         let inner = self.0.lock();
-        let (found, end) = inner.readable_log()?.epoch_end_offset(epoch);
-        Ok((found.is_known() && end < inner.replica.high_watermark()).then_some((found, end)))
+        let (found_epoch, end) = inner.readable_log()?.epoch_end_offset(epoch);
+        Ok((found_epoch.is_known() && end < inner.replica.high_watermark()).then_some((found_epoch, end)))
     }
 }
 
@@ -151,8 +151,8 @@ impl Inner {
         spec: OffsetSpec,
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
-    ) -> Result<(ListedOffset, Option<Evicted>), Error> {
-        let log = self.led_log(current_leader_epoch)?;
+    ) -> Result<(ListedOffset, Option<RemoteOnlyRange>), Error> {
+        let log = self.leader_log(current_leader_epoch)?;
         if matches!(spec, OffsetSpec::Latest | OffsetSpec::MaxTimestamp | OffsetSpec::Timestamp(_))
             && !self.replica.knows_high_watermark()
         {

@@ -50,7 +50,6 @@ mod health;
 mod history;
 mod inbox;
 pub mod inspect;
-mod key;
 pub mod late;
 mod lifecycle;
 mod log_trust;
@@ -152,18 +151,18 @@ pub struct Partition {
     watchers: Watchers,
     pub changes: Arc<changes::Changes>,
     sessions: Sessions,
-    ahead: ahead::Ahead,
-    upstream: contact::Upstream,
-    pub tiers: remote::Tiers,
+    read_ahead: ahead::ReadAhead,
+    leader_contact: contact::LeaderContact,
+    pub tiers: remote::RemoteTierAccess,
     pub restore_point: restore_point::RestorePoint,
     pub dead_letter_bound: dead_letters::DeadLetterBound,
-    pub source_start: source_start::SourceStart,
+    pub source_start: source_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
     notices: Arc<dyn Notices>,
-    myself: Weak<Partition>,
+    weak_self: Weak<Partition>,
 }
 
 #[derive(Debug)]
@@ -179,16 +178,16 @@ struct Inner {
     waiters: Waiters,
     changes: Arc<changes::Changes>,
     log_trust: log_trust::LogTrust,
-    writers: late::Writers,
+    writers: late::TxnWriters,
     history: history::History,
-    condition: condition::Condition,
+    condition: condition::ReplicaCondition,
     activity: activity::Activity,
     replicas: replicas::Replicas,
-    promise: promise::Promise,
+    stored_recovery_point: promise::StoredRecoveryPoint,
     follower_starts: replicas::FollowerStarts,
-    progress: progress::Progress,
+    progress: progress::CommitTimer,
     /// When the leader last changed, on the monotonic clock.
-    rerouted_ms: Option<i64>,
+    leader_changed_ms: Option<i64>,
     clock: Arc<dyn Clock>,
 }
 
@@ -204,35 +203,38 @@ struct DeferredActions {
     flush_can_wait: bool,
     /// The bytes that were appended under this hold of the lock.
     appended_bytes: u64,
+    /// Whether to wake the fetches that wait for a change of the partition.
     wake: bool,
     /// Whether `changes` was already announced under the lock, so that `wake` need not repeat that.
-    is_announced: bool,
+    are_watchers_notified: bool,
     /// The batch that a leader appended under this hold of the lock. A second one sets `followers`.
     batch: Option<Batch>,
-    /// Whether followers have other news than `batch`: more records, a new leadership or a new ISR.
+    /// Whether followers have other changes to learn than `batch`: more records, a new leadership
+    /// or a new ISR.
     followers: bool,
     /// The ISR change request. It is boxed, because every release of the lock moves this struct.
     isr: Option<Box<IsrProposal>>,
+    /// The storage failure to report to the node.
     failed: Option<String>,
     report: Option<FlushReport>,
     /// The log was truncated, or is about to be, below what the last checkpoint says is on disk.
     recovery_point_lowered: bool,
     commit_withheld: bool,
     /// What a follower has to do to its log. The caller that gave the input carries these out.
-    orders: smallvec::SmallVec<Order, 1>,
+    log_actions: smallvec::SmallVec<LogAction, 1>,
 }
 
 impl DeferredActions {
     /// Passes a leader's new batch on to its followers.
-    fn offer(&mut self, batch: Batch) {
+    fn push_batch(&mut self, batch: Batch) {
         self.appended_bytes += batch.bytes.len() as u64;
         self.followers |= self.batch.replace(batch).is_some();
     }
 }
 
-/// What the rules tell a follower to do to its log.
+/// A change that the state machine requires a follower to make to its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Order {
+enum LogAction {
     Append,
     Truncate {
         to: Offset,
@@ -245,7 +247,7 @@ enum Order {
     RaiseStart(Offset),
     /// Restarts the log at `at`, because it ends below the compaction horizon. Unlike `Restart`, it
     /// never quarantines records.
-    CopyAfresh {
+    CopyFromScratch {
         at: Offset,
     },
 }
@@ -263,7 +265,7 @@ impl Partition {
         self.topic_id
     }
 
-    /// The newest leader epoch that this replica heard of.
+    /// The newest leader epoch that this replica knows.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.lock().replica.leader_epoch()
@@ -303,7 +305,7 @@ impl Partition {
     /// [`Error::NotLeader`], [`Error::Storage`].
     pub fn producers(&self) -> Result<Vec<ActiveProducer>, Error> {
         let inner = self.lock();
-        Ok(inner.led_log(LeaderEpoch::NONE)?.producers())
+        Ok(inner.leader_log(LeaderEpoch::NONE)?.producers())
     }
 
     /// Takes the lock and empties the inbox, so that the caller sees every flush and
@@ -311,7 +313,7 @@ impl Partition {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         loop {
             let mut inner = self.lock_without_delivery();
-            if !self.inbox.has_mail() {
+            if !self.inbox.has_pending() {
                 return inner;
             }
             self.inbox.deliver(&mut inner, None);
@@ -326,17 +328,17 @@ impl Partition {
 
     /// Takes the lock without emptying the inbox. The caller does that along with its own step.
     fn lock_without_delivery(&self) -> MutexGuard<'_, Inner> {
-        self.enter(spawn::lock_in_place(&self.inner))
+        self.halt_if_poisoned(spawn::lock_in_place(&self.inner))
     }
 
     /// As [`Self::lock_without_delivery`], unless that would wait.
     fn try_lock_without_delivery(&self) -> Option<MutexGuard<'_, Inner>> {
-        spawn::lock_briefly(&self.inner).map(|locked| self.enter(locked))
+        spawn::lock_briefly(&self.inner).map(|locked| self.halt_if_poisoned(locked))
     }
 
     /// Completes taking the lock. If it is poisoned, the state may be half changed, so the replica
     /// is stopped.
-    fn enter<'a>(&self, locked: LockResult<MutexGuard<'a, Inner>>) -> MutexGuard<'a, Inner> {
+    fn halt_if_poisoned<'a>(&self, locked: LockResult<MutexGuard<'a, Inner>>) -> MutexGuard<'a, Inner> {
         #[cfg(test)]
         tests::touches::note_lock();
         match locked {
@@ -351,7 +353,7 @@ impl Partition {
                 self.inner.clear_poison();
                 let mut inner = poisoned.into_inner();
                 inner.halt("a panic left the partition's state unknown; restart the node");
-                self.inbox.renew(&mut inner, self.node);
+                self.inbox.refresh(&mut inner, self.node);
                 inner.deferred = DeferredActions::default();
                 inner.condition.defer_report();
                 inner
@@ -361,16 +363,17 @@ impl Partition {
 
     /// Releases the lock after a change, and then runs the deferred actions.
     fn release(&self, mut inner: MutexGuard<'_, Inner>) {
-        let is_short = self.inbox.renew(&mut inner, self.node);
+        let is_fast_path = self.inbox.refresh(&mut inner, self.node);
         let mut deferred = std::mem::take(&mut inner.deferred);
         let batch = deferred.batch.take();
         let has_batch = batch.is_some();
-        let update = (is_short && !deferred.followers).then(|| Update::of(&inner.replica, batch));
+        let update = (is_fast_path && !deferred.followers).then(|| Update::of(&inner.replica, batch));
         drop(inner);
         deferred.followers |= has_batch;
-        self.finish_with(deferred, update.as_ref());
+        self.run_deferred_with(deferred, update.as_ref());
     }
 
+    /// Runs `change` under the lock, and then the actions that it deferred.
     fn change<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
         let mut inner = self.lock();
         let result = change(&mut inner);
@@ -379,23 +382,24 @@ impl Partition {
     }
 
     /// Runs deferred actions. The caller must not hold the lock.
-    fn finish(&self, deferred: DeferredActions) {
-        self.finish_with(deferred, None);
+    fn run_deferred(&self, deferred: DeferredActions) {
+        self.run_deferred_with(deferred, None);
     }
 
-    /// As [`Self::finish`]. With an `update`, fetch sessions can respond without taking the lock.
-    fn finish_with(&self, deferred: DeferredActions, update: Option<&Update>) {
+    /// As [`Self::run_deferred`]. With an `update`, fetch sessions can respond without taking the
+    /// lock.
+    fn run_deferred_with(&self, deferred: DeferredActions, update: Option<&Update>) {
         if deferred.recovery_point_lowered {
             spawn::in_place(|| self.notices.recovery_point_lowered(&self.name));
         }
         if deferred.flush
-            && let Some(myself) = self.myself.upgrade()
+            && let Some(weak_self) = self.weak_self.upgrade()
         {
-            self.flusher.schedule(myself, deferred.flush_bytes, deferred.flush_can_wait);
+            self.flusher.schedule(weak_self, deferred.flush_bytes, deferred.flush_can_wait);
         }
         if deferred.wake {
-            if !deferred.is_announced {
-                self.changes.announce();
+            if !deferred.are_watchers_notified {
+                self.changes.notify_watchers();
             }
             self.watchers.wake_all();
         }
@@ -419,7 +423,7 @@ impl Partition {
 }
 
 impl Inner {
-    /// Feeds one input to the rules and carries out what they say.
+    /// Feeds one input to the state machine and carries out its effects.
     fn step(&mut self, input: Input) {
         if matches!(input, Input::Appended { .. }) {
             self.note_markers();
@@ -429,13 +433,15 @@ impl Inner {
         if is_tick { self.run(rule) } else { self.step_by(rule) }
     }
 
-    /// As [`Self::step`], for any rule. It also marks the partition as active.
+    /// As [`Self::step`], for any transition of the state machine. It also marks the partition as
+    /// active.
     fn step_by(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         self.activity.wake(&mut self.replica, &*self.clock);
         self.run(rule);
     }
 
-    /// Reports new transaction markers to the rules, before the step that reports their append.
+    /// Reports new transaction markers to the state machine, before the step that reports their
+    /// append.
     fn note_markers(&mut self) {
         if let Some(log) = &self.log
             && let Some(end) =
@@ -445,6 +451,7 @@ impl Inner {
         }
     }
 
+    /// Runs one transition of the state machine, checks the assertions, and applies its effects.
     fn run(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
         #[cfg(test)]
         tests::touches::note_step();
@@ -454,7 +461,7 @@ impl Inner {
         self.progress.mark(&self.replica, &*self.clock);
         match self.check_step(&self.effects) {
             Ok(()) => self.apply(),
-            Err(what) => self.halt(&format!("assertion failed: {what}")),
+            Err(violation) => self.halt(&format!("assertion failed: {violation}")),
         }
     }
 
@@ -467,7 +474,7 @@ impl Inner {
                     if let Some(log) = &mut self.log {
                         log.epochs_mut().assign(epoch, start);
                     }
-                    self.writers = late::Writers::since(late::Moment::now());
+                    self.writers = late::TxnWriters::since(late::Moment::now());
                     deferred.wake = true;
                     deferred.followers = true;
                 }
@@ -479,13 +486,13 @@ impl Inner {
                 Effect::AdvanceHighWatermark(high_watermark) => {
                     // Consumers are woken first, so that a fetch that follows the acknowledgement
                     // finds the records.
-                    self.changes.announce();
+                    self.changes.notify_watchers();
                     self.waiters.reached(high_watermark, Outcome::of_commit(&self.replica));
-                    (deferred.wake, deferred.is_announced) = (true, true);
+                    (deferred.wake, deferred.are_watchers_notified) = (true, true);
                 }
                 Effect::ProposeIsr(proposal) => deferred.isr = Some(Box::new(proposal)),
                 Effect::LeadershipLost => {
-                    self.writers = late::Writers::default();
+                    self.writers = late::TxnWriters::default();
                     self.waiters.fail_all(Outcome::NotLeader);
                     deferred.wake = true;
                     deferred.followers = true;
@@ -494,14 +501,14 @@ impl Inner {
                 Effect::ReportFlushed(report) | Effect::FetchAgain(report) => {
                     deferred.report = Some(report);
                 }
-                Effect::AppendFetched => deferred.orders.push(Order::Append),
+                Effect::AppendFetched => deferred.log_actions.push(LogAction::Append),
                 Effect::Truncate { to, unclean } => {
-                    deferred.orders.push(Order::Truncate { to, unclean });
+                    deferred.log_actions.push(LogAction::Truncate { to, unclean });
                 }
                 Effect::Restart { at, unclean } => {
-                    deferred.orders.push(Order::Restart { at, unclean });
+                    deferred.log_actions.push(LogAction::Restart { at, unclean });
                 }
-                Effect::RaiseStart(start) => deferred.orders.push(Order::RaiseStart(start)),
+                Effect::RaiseStart(start) => deferred.log_actions.push(LogAction::RaiseStart(start)),
                 Effect::GiveUpLeadership => {
                     deferred.failed =
                         Some(self.condition.failure().map(str::to_owned).unwrap_or_default());
@@ -529,9 +536,10 @@ impl Inner {
     /// Stops the replica although its disk works, so that the node reopens it.
     fn stop_for_reopening(&mut self, reason: &str) {
         self.fail(reason);
-        self.condition.excuse_disk();
+        self.condition.mark_disk_healthy();
     }
 
+    /// Stops the replica if its log has failed.
     fn fail_if_log_did(&mut self) {
         if let Some(reason) = self.log.as_ref().and_then(Log::failure).map(str::to_owned) {
             self.fail(&reason);
@@ -554,7 +562,7 @@ impl Inner {
     ///
     /// As in KIP-320, an epoch that is older than this replica's is fenced, and a newer one is
     /// unknown.
-    fn led_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
+    fn leader_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
         self.check_leader(current_leader_epoch)?;
         self.log.as_ref().ok_or(Error::NotLeader)
     }
@@ -563,15 +571,15 @@ impl Inner {
         if let Some(reason) = self.condition.failure() {
             return Err(Error::Storage(reason.to_owned()));
         }
-        let ours = self.replica.leader_epoch();
-        if current_leader_epoch.is_known() && current_leader_epoch != ours {
-            return Err(if current_leader_epoch < ours {
+        let local_epoch = self.replica.leader_epoch();
+        if current_leader_epoch.is_known() && current_leader_epoch != local_epoch {
+            return Err(if current_leader_epoch < local_epoch {
                 Error::FencedEpoch
             } else {
                 Error::UnknownEpoch
             });
         }
-        if self.replica.leader().is_none() || self.log.is_none() || self.condition.is_ending() {
+        if self.replica.leader().is_none() || self.log.is_none() || self.condition.is_closing() {
             return Err(Error::NotLeader);
         }
         Ok(())

@@ -4,8 +4,9 @@ use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
+/// Times how long a log end of the leader waits for its commit.
 #[derive(Debug, Default)]
-pub(super) struct Progress(Option<Mark>);
+pub(super) struct CommitTimer(Option<Mark>);
 
 /// The log end whose commit is being timed. A new mark is set once this one is committed.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +25,7 @@ pub struct Stall {
     pub awaited: Vec<NodeId>,
 }
 
-impl Progress {
+impl CommitTimer {
     /// Marks the log end for timing, unless an earlier mark still waits. It runs after each step.
     pub(super) fn mark(&mut self, replica: &State, clock: &dyn Clock) {
         let epoch = replica.leader_epoch();
@@ -48,12 +49,12 @@ impl Progress {
         let leader = replica.leader()?;
         let waited_ms = now_ms - mark.since_ms;
         (waited_ms >= waited_ms_min).then_some(())?;
-        let counting = replica.counting();
+        let commit_rule = replica.commit_rule();
         let log = replica.log();
         let lacks = |id: &NodeId| {
             let reached = match leader.progress(*id) {
-                Some(progress) => counting.counted(progress.end, progress.flushed),
-                None => counting.counted(Some(log.end), Some(log.flushed)).filter(|_| *id == node),
+                Some(progress) => commit_rule.counted(progress.end, progress.flushed),
+                None => commit_rule.counted(Some(log.end), Some(log.flushed)).filter(|_| *id == node),
             };
             reached < Some(mark.end)
         };

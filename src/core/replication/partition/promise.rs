@@ -1,26 +1,28 @@
-//! Tracks the *promise* of the node's checkpoint files: the offset below which they say that a log
-//! is on disk. This module does no I/O.
+//! Tracks the recovery point in the node's checkpoint files: the offset below which they say that a
+//! log is on disk. This module does no I/O.
 //!
-//! Invariant: a log is truncated below the promise only after the files have promised less.
+//! Invariant: a log is truncated below that offset only after the files have recorded a lower one.
 //! Otherwise a power loss during the truncation would look like a loss of records.
 
 use purlin_base::types::Offset;
 
+/// The checkpointed recovery point, and the truncation that waits for it to be lowered.
 #[derive(Debug)]
-pub(super) struct Promise {
+pub(super) struct StoredRecoveryPoint {
     /// The recovery point that the newest checkpoint file may hold.
     checkpointed: Offset,
     /// Where the log is about to be truncated.
     truncation: Option<Offset>,
 }
 
-impl Promise {
+impl StoredRecoveryPoint {
     pub(super) fn new(checkpointed: Offset) -> Self {
         Self { checkpointed, truncation: None }
     }
 
-    /// What the next checkpoint may promise. `recovery_point` is `None` if the log is closed.
-    pub(super) fn next(&self, recovery_point: Option<Offset>) -> Offset {
+    /// The offset that the next checkpoint may record. `recovery_point` is `None` if the log is
+    /// closed.
+    pub(super) fn next_checkpoint(&self, recovery_point: Option<Offset>) -> Offset {
         let point = recovery_point.unwrap_or(self.checkpointed);
         self.truncation.map_or(point, |to| to.min(point))
     }
@@ -35,7 +37,7 @@ impl Promise {
 
     /// Whether a truncation to `to` must first be announced, so that the checkpoint files are
     /// lowered.
-    pub(super) fn forbids(&self, to: Offset) -> bool {
+    pub(super) fn must_announce_truncation(&self, to: Offset) -> bool {
         self.exceeds(to) && self.truncation.is_none_or(|announced| to < announced)
     }
 

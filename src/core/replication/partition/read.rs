@@ -5,7 +5,7 @@
 //! [`Reads::read_known`].
 
 use super::ahead::READ_AHEAD_MS_MAX;
-use super::tiers::Admit;
+use super::tiers::ReadCheck;
 use super::{Error, Inner, Partition};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -26,7 +26,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// Reads the byte on the wire. Anything but 1 reads uncommitted, as in Kafka.
+    /// Parses the isolation level of a request. Anything but 1 reads uncommitted, as in Kafka.
     #[must_use]
     pub fn from_wire(level: i8) -> Self {
         if level == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
@@ -58,6 +58,7 @@ pub enum Records {
 }
 
 impl Records {
+    /// Applies `limit` to records that have yet to be read from the disk.
     #[must_use]
     pub fn within(mut self, limit: &std::sync::Arc<purlin_storage::BatchLimit>) -> Self {
         if let Self::Cold(plan) = &mut self {
@@ -126,9 +127,9 @@ pub struct Reads<'a> {
 }
 
 impl<'a> Reads<'a> {
-    /// For a connection that can send records in parts, if there is one. Cached batches then come
-    /// back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`] shares
-    /// them.
+    /// Reads for a connection that can send records in parts, if `cursors` is set. Cached batches
+    /// then come back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`]
+    /// shares them.
     #[must_use]
     pub fn in_parts(self, cursors: Option<&'a Cursors>) -> Self {
         Self { cursors, ..self }
@@ -143,7 +144,7 @@ impl<'a> Reads<'a> {
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
     /// watermark and log end the response is empty.
     pub fn read(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        self.read_tiers(Inner::admit_led, request)
+        self.read_tiers(Inner::check_leader_read, request)
     }
 
     /// As [`Self::read`], from a leader or from a follower (KIP-392). A follower serves what it
@@ -153,17 +154,17 @@ impl<'a> Reads<'a> {
     /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
     /// the leader may well have that offset, so it is not out of range.
     pub fn read_from_any(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        self.read_tiers(Inner::admit_any, request)
+        self.read_tiers(Inner::check_replica_read, request)
     }
 
     /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
     pub fn read_known(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        self.read_tiers(Inner::admit_known, request)
+        self.read_tiers(Inner::check_committed_read, request)
     }
 
-    fn read_tiers(self, admit: Admit, request: ReadRequest) -> Result<ReadResult, Error> {
-        let (response, _) = self.partition.tiered().read_tiers(admit, request, self.audience)?;
+    fn read_tiers(self, check_read: ReadCheck, request: ReadRequest) -> Result<ReadResult, Error> {
+        let (response, _) = self.partition.tiered().read_tiers(check_read, request, self.audience)?;
         Ok(if self.cursors.is_some() { response } else { response.joined() })
     }
 
@@ -174,7 +175,7 @@ impl<'a> Reads<'a> {
             if let Some(shared) = plan.share() {
                 return Ok(shared);
             }
-            if !self.partition.ahead.expects(plan)
+            if !self.partition.read_ahead.has_pending(plan)
                 && let Some(streamed) = plan.stream(cursors)
             {
                 purlin_storage::yield_for(streamed.first.len()).await;
@@ -198,25 +199,25 @@ impl<'a> Reads<'a> {
         };
         let mut without_records = Bytes::new();
         loop {
-            let (done, bytes) = match partition.ahead.take(&plan).await {
+            let (finished_plan, bytes) = match partition.read_ahead.take(&plan).await {
                 Some(bytes) => (plan, bytes),
                 None => self.load_cold(plan).await?,
             };
             let (bytes, next) = match occupied(&bytes, audience) {
                 Occupied::None { last, next } => (last, next),
                 Occupied::Some { batches, next } => {
-                    self.read_ahead(&done, next, cursors.is_some());
+                    self.read_ahead(&finished_plan, next, cursors.is_some());
                     return Ok(batches);
                 }
                 Occupied::Nothing => return Ok(without_records),
             };
-            let further = {
+            let next_plan = {
                 let inner = partition.lock();
                 let log = inner.log.as_ref().filter(|log| next >= log.log_start_offset());
-                log.and_then(|log| done.read_on(log, next))
+                log.and_then(|log| finished_plan.read_on(log, next))
             };
-            match further {
-                Some(further) => (plan, without_records) = (further, bytes),
+            match next_plan {
+                Some(next_plan) => (plan, without_records) = (next_plan, bytes),
                 None => return Ok(bytes),
             }
         }
@@ -241,16 +242,17 @@ impl<'a> Reads<'a> {
         }
     }
 
-    /// Starts reading from `next` in the background, if `done` continued the previous read.
-    fn read_ahead(self, done: &ReadPlan, next: Offset, may_stream: bool) {
-        if !self.partition.ahead.note_read(done.from(), next) {
+    /// Starts reading from `next` in the background, if `finished_plan` continued the previous
+    /// read.
+    fn read_ahead(self, finished_plan: &ReadPlan, next: Offset, may_stream: bool) {
+        if !self.partition.read_ahead.note_read(finished_plan.from(), next) {
             return;
         }
-        let plan = self.partition.lock().log.as_ref().and_then(|log| done.ahead(log, next));
+        let plan = self.partition.lock().log.as_ref().and_then(|log| finished_plan.ahead(log, next));
         let Some(plan) = plan.filter(|plan| !(may_stream && plan.can_stream())) else { return };
         let (sender, piece) = oneshot::channel();
-        self.partition.ahead.set_expected(next, piece);
-        let myself = self.partition.myself.clone();
+        self.partition.read_ahead.set_pending(next, piece);
+        let weak_self = self.partition.weak_self.clone();
         // The task needs no handle, because it ends by itself after a bounded wait.
         drop(spawn::spawn("read ahead", async move {
             let piece = spawn::blocking("read ahead", move || plan.execute()).await.flatten();
@@ -258,8 +260,8 @@ impl<'a> Reads<'a> {
                 && sender.send(piece).is_ok()
             {
                 tokio::time::sleep(Duration::from_millis(READ_AHEAD_MS_MAX)).await;
-                if let Some(partition) = myself.upgrade() {
-                    partition.ahead.forget(next);
+                if let Some(partition) = weak_self.upgrade() {
+                    partition.read_ahead.discard(next);
                 }
             }
         }));
@@ -272,8 +274,8 @@ pub fn next_offset(batches: &Bytes) -> Option<Offset> {
 }
 
 impl Inner {
-    pub(super) fn admit_led(&self, request: &ReadRequest) -> Result<&Log, Error> {
-        let log = self.led_log(request.current_leader_epoch)?;
+    pub(super) fn check_leader_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
+        let log = self.leader_log(request.current_leader_epoch)?;
         let start = self.visible(log).log_start();
         let end = log.log_end_offset();
         if request.offset < start || request.offset > end {
@@ -282,19 +284,19 @@ impl Inner {
         Ok(log)
     }
 
-    fn admit_any(&self, request: &ReadRequest) -> Result<&Log, Error> {
+    fn check_replica_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
         if self.replica.follower().is_none() {
-            return self.admit_led(request);
+            return self.check_leader_read(request);
         }
-        let log = self.copied_log(request.current_leader_epoch)?;
+        let log = self.replica_log(request.current_leader_epoch)?;
         let start = self.visible(log).log_start();
         let end = log.log_end_offset();
-        // A follower can hear of an eviction before it hears that the tier has those records.
+        // A follower can learn of an eviction before it learns that the tier has those records.
         let is_decided = request.offset < self.history.bounds().start();
         if request.offset < start && is_decided {
             return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
-        // A follower may also not have heard yet that remote records are deleted.
+        // A follower may also not have learnt yet that remote records are deleted.
         if request.offset < log.log_start_offset() {
             return Err(Error::NotLeader);
         }
@@ -306,21 +308,21 @@ impl Inner {
 
     /// The log in any role, if this replica agrees with the caller about the leader epoch
     /// (KIP-320).
-    pub(super) fn copied_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
+    pub(super) fn replica_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
         match self.check_leader(current_leader_epoch) {
             Ok(()) | Err(Error::NotLeader) => {}
             Err(error) => return Err(error),
         }
-        self.log.as_ref().filter(|_| !self.condition.is_ending()).ok_or(Error::NotLeader)
+        self.log.as_ref().filter(|_| !self.condition.is_closing()).ok_or(Error::NotLeader)
     }
 
-    fn admit_known(&self, request: &ReadRequest) -> Result<&Log, Error> {
+    fn check_committed_read(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.readable_log()?;
-        let known = self.visible(log).log_start()..=self.replica.high_watermark();
-        known.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)
+        let committed = self.visible(log).log_start()..=self.replica.high_watermark();
+        committed.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)
     }
 
     pub(super) fn readable_log(&self) -> Result<&Log, Error> {
-        self.copied_log(LeaderEpoch::NONE)
+        self.replica_log(LeaderEpoch::NONE)
     }
 }

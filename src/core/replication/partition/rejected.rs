@@ -59,7 +59,7 @@ impl Sent {
 
 /// The batches that producers have yet to send again.
 #[derive(Debug, Default)]
-pub struct Rejected {
+pub struct RejectedBatches {
     shards: [Mutex<Shard>; REJECTED_SHARDS],
     /// Until when clients of any partition may have been sent to the wrong node.
     rerouting_until_ms: AtomicI64,
@@ -89,9 +89,9 @@ struct Gap {
     all_holds: usize,
 }
 
-/// Whether `one` comes after `other`. Sequences wrap around at 2^31.
-fn is_after(one: Sequence, other: Sequence) -> bool {
-    (1..i32::MAX / 2).contains(&(one.0.wrapping_sub(other.0) & i32::MAX))
+/// Whether `sequence` comes after `other`. Sequences wrap around at 2^31.
+fn is_after(sequence: Sequence, other: Sequence) -> bool {
+    (1..i32::MAX / 2).contains(&(sequence.0.wrapping_sub(other.0) & i32::MAX))
 }
 
 impl Gap {
@@ -99,9 +99,9 @@ impl Gap {
         Self { first, last, code, held: None, all_holds: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
     }
 
-    fn holds(&self, sent: &Sent) -> bool {
-        is_after(sent.first, self.first)
-            && self.held != Some((sent.first, self.holds_max))
+    fn holds(&self, batch: &Sent) -> bool {
+        is_after(batch.first, self.first)
+            && self.held != Some((batch.first, self.holds_max))
             && self.all_holds < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
             && !Mutant::RejectionForgotten.is_active()
     }
@@ -124,88 +124,88 @@ impl Shard {
     }
 }
 
-impl Rejected {
-    fn shard(&self, sent: &Sent) -> MutexGuard<'_, Shard> {
-        let shard = &self.shards[sent.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
+impl RejectedBatches {
+    fn shard(&self, batch: &Sent) -> MutexGuard<'_, Shard> {
+        let shard = &self.shards[batch.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
         shard.lock()
     }
 
     /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that
     /// knows the producer decides by itself: another leader may have appended the rejected batch.
-    pub fn admits(&self, sent: &Sent, partition: &Partition) -> bool {
+    pub fn admits(&self, batch: &Sent, partition: &Partition) -> bool {
         let inner = partition.lock();
-        let is_known = inner.log.as_ref().is_some_and(|log| log.producer_state().knows(sent.key.0));
-        let inherited = self.rejected_elsewhere(sent, &inner);
+        let is_known = inner.log.as_ref().is_some_and(|log| log.producer_state().knows(batch.key.0));
+        let gap_start = self.rejected_elsewhere(batch, &inner);
         drop(inner);
-        let mut shard = self.shard(sent);
-        if let Some(first) = inherited {
-            let mut gap = Gap::new(first, sent.last, ErrorCode::NotEnoughReplicas);
+        let mut shard = self.shard(batch);
+        if let Some(first) = gap_start {
+            let mut gap = Gap::new(first, batch.last, ErrorCode::NotEnoughReplicas);
             if !is_known {
                 gap.holds_max = UNKNOWN_PRODUCER_HOLDS;
             }
-            let own = shard.take(&sent.key).filter(|own| !is_known || !is_after(own.first, first));
-            shard.put(&sent.key, own.unwrap_or(gap));
+            let recorded = shard.take(&batch.key).filter(|recorded| !is_known || !is_after(recorded.first, first));
+            shard.put(&batch.key, recorded.unwrap_or(gap));
         }
-        is_known || !shard.get(&sent.key).is_some_and(|gap| gap.holds(sent))
+        is_known || !shard.get(&batch.key).is_some_and(|gap| gap.holds(batch))
     }
 
     /// The start of a gap before the batch, if another node may have rejected it. librdkafka can
     /// send later batches to a new leader before it retries those.
-    fn rejected_elsewhere(&self, sent: &Sent, inner: &Inner) -> Option<Sequence> {
+    fn rejected_elsewhere(&self, batch: &Sent, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
-            inner.log.as_ref()?.producer_state().next_sequence(sent.key.0, sent.key.1).unzip();
+            inner.log.as_ref()?.producer_state().next_sequence(batch.key.0, batch.key.1).unzip();
         let first =
-            Some(next.unwrap_or(Sequence(0))).filter(|sequence| is_after(sent.first, *sequence))?;
+            Some(next.unwrap_or(Sequence(0))).filter(|sequence| is_after(batch.first, *sequence))?;
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();
-        let is_young = inner.rerouted_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
-        let is_rerouted = is_young
+        let is_recent_election = inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
+        let is_rerouted = is_recent_election
             || oldest.is_some_and(|oldest| oldest < leader.epoch_start())
             || leader.followers().any(|(_, follower)| follower.broker_epoch.is_none())
             || now_ms < self.rerouting_until_ms.load(Ordering::Relaxed);
         is_rerouted.then_some(first)
     }
 
-    /// Notes that a node is, or may be, without a quorum. Such a node names stand-ins as leaders,
+    /// Notes that a node is, or may be, without a quorum. Such a node reports substitute leaders,
     /// so clients may send batches to the wrong node.
     pub fn note_outage(&self, monotonic_ms: i64) {
         self.rerouting_until_ms.store(monotonic_ms + REROUTING_MS, Ordering::Relaxed);
     }
 
     /// Records that the log has the batch.
-    pub fn appended(&self, sent: &Sent) {
-        let mut shard = self.shard(sent);
-        if let Some(gap) = shard.take(&sent.key).filter(|gap| is_after(gap.last, sent.last)) {
-            let first = if is_after(gap.first, sent.last) { gap.first } else { sent.last.plus(1) };
-            shard.put(&sent.key, Gap { first, held: None, all_holds: 0, ..gap });
+    pub fn appended(&self, batch: &Sent) {
+        let mut shard = self.shard(batch);
+        if let Some(gap) = shard.take(&batch.key).filter(|gap| is_after(gap.last, batch.last)) {
+            let first = if is_after(gap.first, batch.last) { gap.first } else { batch.last.plus(1) };
+            shard.put(&batch.key, Gap { first, held: None, all_holds: 0, ..gap });
         }
     }
 
     /// Records a failure, before or after the append. Returns the code for the producer.
-    pub fn failed(&self, sent: &Sent, code: ErrorCode) -> ErrorCode {
-        let mut shard = self.shard(sent);
-        let gap = shard.take(&sent.key);
+    pub fn failed(&self, batch: &Sent, code: ErrorCode) -> ErrorCode {
+        let mut shard = self.shard(batch);
+        let gap = shard.take(&batch.key);
         let (code, gap) = match gap {
-            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.holds(sent) => {
+            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.holds(batch) => {
                 let (lowest, times) = gap
                     .held
-                    .filter(|held| !is_after(held.0, sent.first))
-                    .unwrap_or((sent.first, 0));
-                let held = Some((lowest, times + usize::from(lowest == sent.first)));
+                    .filter(|held| !is_after(held.0, batch.first))
+                    .unwrap_or((batch.first, 0));
+                let held = Some((lowest, times + usize::from(lowest == batch.first)));
                 (gap.code, Gap { held, all_holds: gap.all_holds + 1, ..gap })
             }
-            Some(gap) if is_after(sent.first, gap.first) && code.is_retriable() => {
+            Some(gap) if is_after(batch.first, gap.first) && code.is_retriable() => {
                 (code, Gap { held: None, all_holds: 0, ..gap })
             }
-            Some(gap) if sent.first != gap.first && !code.is_retriable() => (code, gap),
+            Some(gap) if batch.first != gap.first && !code.is_retriable() => (code, gap),
             _ if code.is_retriable() => {
-                let last = gap.map_or(sent.last, |gap| gap.last);
-                (code, Gap::new(sent.first, last, code_behind(code)))
+                let last = gap.map_or(batch.last, |gap| gap.last);
+                (code, Gap::new(batch.first, last, code_behind(code)))
             }
             _ => return code,
         };
-        let last = if is_after(sent.last, gap.last) { sent.last } else { gap.last };
-        shard.put(&sent.key, Gap { last, ..gap });
+        let last = if is_after(batch.last, gap.last) { batch.last } else { gap.last };
+        shard.put(&batch.key, Gap { last, ..gap });
         code
     }
 }

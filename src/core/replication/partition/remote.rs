@@ -12,7 +12,7 @@ pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
 
 /// A partition's access to the remote tier.
 #[derive(Debug, Default)]
-pub struct Tiers {
+pub struct RemoteTierAccess {
     pub(super) remote: OnceLock<Arc<ReaderSlot>>,
     fault: Mutex<Option<Box<Fault>>>,
 }
@@ -24,7 +24,7 @@ struct Fault {
     error: remote_tier::Error,
 }
 
-impl Tiers {
+impl RemoteTierAccess {
     pub(super) fn reader(&self) -> Result<&dyn RemoteReader, remote_tier::Error> {
         let reader = self.remote.get().and_then(|slot| slot.get());
         Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
@@ -33,8 +33,8 @@ impl Tiers {
     /// Fails if the last download of `offset` did, even while it is being repeated.
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
         let fault = self.fault.lock();
-        let known = fault.as_ref().filter(|fault| fault.offset == offset);
-        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
+        let matching = fault.as_ref().filter(|fault| fault.offset == offset);
+        matching.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
     }
 
     /// Why remote records could not be read, unless they were read or deleted since.

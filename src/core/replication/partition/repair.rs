@@ -57,8 +57,8 @@ impl Repair<'_> {
     ) -> Result<usize, Error> {
         let suspects =
             |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
-        let (reported, others) = self.0.inspect_log(suspects);
-        for offset in reported.into_iter().chain(others) {
+        let (reported, suspect_segments) = self.0.inspect_log(suspects);
+        for offset in reported.into_iter().chain(suspect_segments) {
             self.scrub_segment(offset, &mut |_| true)?;
         }
         let repaired = self.repair_holes(fetch)?;
@@ -89,7 +89,7 @@ impl Repair<'_> {
         drop(inner);
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
         let mut batches = read.map_err(|error| {
-            self.0.integrity().found_corruption(&error);
+            self.0.integrity().record_corruption(&error);
             ReplicaError::Storage
         })?;
         let mut bytes = 0;
@@ -128,7 +128,7 @@ impl Repair<'_> {
                     return Ok(());
                 }
                 Err(error @ purlin_storage::Error::Corrupt { .. }) => {
-                    self.0.integrity().found_corruption(&error);
+                    self.0.integrity().record_corruption(&error);
                     return Ok(());
                 }
                 Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
@@ -161,7 +161,7 @@ impl Repair<'_> {
             Err(purlin_storage::Error::CalledOff) => Ok(None),
             Err(error) => {
                 let is_fault = error.is_disk_fault() && !Mutant::ScrubReadErrorIgnored.is_active();
-                if is_fault && self.0.lock().replicas.are_several() {
+                if is_fault && self.0.lock().replicas.has_multiple() {
                     // The replica is stopped, because in the ISR it would count as a good copy.
                     self.0.change(|inner| inner.fail_with(&error));
                 }
@@ -196,7 +196,7 @@ impl Repair<'_> {
     ) -> Result<usize, Error> {
         let (holes, epoch) = {
             let mut inner = self.0.lock();
-            if !inner.repairs_ranges() {
+            if !inner.repairs_in_place() {
                 // The corruption may be older than this role, or than the compaction horizon.
                 inner.corruption_changed();
                 self.0.release(inner);
@@ -229,7 +229,7 @@ impl Repair<'_> {
         Ok(repaired)
     }
 
-    /// Fetches a range, or begins the fallback if it may end inside a batch of the leader.
+    /// Fetches a range, or begins a refetch if it may end inside a batch of the leader.
     ///
     /// A follower's hole can hide a divergent epoch, so only an intact batch after the hole proves
     /// that it ends on one of the leader's batch boundaries. A peer of release 0.1.4 reports a
@@ -303,17 +303,17 @@ impl Repair<'_> {
         // An electable replica has every committed record. If its log ends before the hole does,
         // the rest of the hole is uncommitted.
         let high_watermark = inner.replica.high_watermark();
-        let is_alone = leader.isr().len() == 1;
-        let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
+        let is_sole_isr_member = leader.isr().len() == 1;
+        let electable = if is_sole_isr_member { inner.replicas.elr() } else { leader.isr() };
         let ends: Vec<_> = leader
             .followers()
-            .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
+            .filter(|(node, progress)| electable.contains(node) && progress.broker_epoch.is_some())
             .filter_map(|(_, progress)| progress.end)
             .collect();
         let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
-        let is_kept = Mutant::DamagedTailOutranks.is_active()
-            && (is_alone || hole.upto <= leader.epoch_start());
-        if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
+        let keeps_leadership = Mutant::DamagedTailOutranks.is_active()
+            && (is_sole_isr_member || hole.upto <= leader.epoch_start());
+        if keeps_leadership || ends.is_empty() || !ends.iter().all(is_stuck) {
             return;
         }
         inner.resign(hole.from);

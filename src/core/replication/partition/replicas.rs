@@ -30,7 +30,8 @@ impl Replicas {
         self.is_in_sync(node) || self.elr.contains(&node)
     }
 
-    pub(super) fn are_several(&self) -> bool {
+    /// Whether the partition has more than one replica.
+    pub(super) fn has_multiple(&self) -> bool {
         self.count > 1
     }
 
@@ -40,11 +41,11 @@ impl Replicas {
 
     /// Whether another replica has a copy. `None` if there are others, but none of them is in sync.
     pub(super) fn has_peers(&self) -> Option<bool> {
-        (self.count == 1 || self.isr.len() > 1).then_some(self.are_several())
+        (self.count == 1 || self.isr.len() > 1).then_some(self.has_multiple())
     }
 
     /// Whether the ISR would still meet its minimum without `node`.
-    pub(super) fn can_spare(&self, node: NodeId, min_insync_replicas: usize) -> bool {
+    pub(super) fn has_min_isr_without(&self, node: NodeId, min_insync_replicas: usize) -> bool {
         !self.is_in_sync(node) || self.isr.len() > min_insync_replicas.min(self.count).max(1)
     }
 }

@@ -13,6 +13,7 @@ pub struct CompactionPause {
     _alive: Arc<()>,
 }
 
+/// A partition's compaction pause and snapshot for restore points.
 #[derive(Debug, Default)]
 pub struct RestorePoint(Mutex<RestorePointState>);
 

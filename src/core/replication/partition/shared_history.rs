@@ -27,11 +27,11 @@ impl SharedHistory<'_> {
     /// [`Self::adopt_log_start`]; this call does not touch the disk.
     pub fn set_bounds(&self, bounds: LogBounds) {
         let wake = self.0.lock().history.merge_bounds(bounds);
-        self.0.finish(DeferredActions { wake, ..DeferredActions::default() });
+        self.0.run_deferred(DeferredActions { wake, ..DeferredActions::default() });
     }
 
-    /// Applies what the metadata says about mirroring: who may write, the fork offset, and any
-    /// rewind. Call it before the replica is assigned. May wait for the disk.
+    /// Applies what the metadata says about a copy of an upstream partition: who may write, the
+    /// fork offset, and any rewind. Call it before the replica is assigned. May wait for the disk.
     pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.0.lock();
         inner.history.set_writers(writers);
@@ -40,11 +40,11 @@ impl SharedHistory<'_> {
         }
         let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
         let epoch = inner.replica.leader_epoch();
-        let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log, epoch)) else {
+        let Some(end) = log.and_then(|log| inner.history.rewind_offset(log, epoch)) else {
             return;
         };
         // The checkpoint is lowered first, or a power loss would look like a loss of records.
-        inner.promise.announce_truncation(end);
+        inner.stored_recovery_point.announce_truncation(end);
         inner.step(Input::BecomeIdle { epoch });
         inner.deferred.recovery_point_lowered = true;
         self.0.release(inner);
@@ -75,7 +75,7 @@ impl SharedHistory<'_> {
         inner.replica.log().end < inner.history.bounds().committed()
     }
 
-    /// The log start that retention asks for, with the leader epoch. `None` unless this replica
+    /// The log start that retention allows, with the leader epoch. `None` unless this replica
     /// leads and that offset has yet to be decided. May wait for the disk.
     pub fn retention_start(
         &self,
@@ -83,7 +83,7 @@ impl SharedHistory<'_> {
     ) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
         let now = self.0.clock.now();
         let inner = self.0.lock();
-        let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
+        let Ok(log) = inner.leader_log(LeaderEpoch::NONE) else { return Ok(None) };
         let start =
             log.retention(now, inner.replica.high_watermark()).with_pauses(pauses).start()?;
         // The local start says nothing about a remote tier.
@@ -97,7 +97,7 @@ impl SharedHistory<'_> {
     pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
         let now = self.0.clock.now();
         let inner = self.0.lock();
-        let due = inner.led_log(LeaderEpoch::NONE).ok()?.compaction().expired_upto(now)?;
+        let due = inner.leader_log(LeaderEpoch::NONE).ok()?.compaction().expired_upto(now)?;
         let leader = inner.replica.leader()?;
         let mut flushed = leader.followers().map(|(_, progress)| progress.flushed);
         let horizon = flushed.try_fold(due, |least, flushed| Some(least.min(flushed?)))?;
@@ -128,7 +128,7 @@ impl SharedHistory<'_> {
         let inner = self.0.lock();
         let log = inner.log.as_ref()?;
         let removed_below =
-            inner.history.inherited().max(log.compaction_progress().tombstones_removed_below());
+            inner.history.inherited_horizon().max(log.compaction_progress().tombstones_removed_below());
         Some(Tombstones {
             removed_below,
             applied_below: log.compaction_progress().upto().max(removed_below),
@@ -160,8 +160,8 @@ impl SharedHistory<'_> {
     pub fn check_deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
         let inner = self.0.lock();
         let wanted =
-            inner.visible(inner.led_log(LeaderEpoch::NONE)?).deletable_upto(&self.0.name, upto)?;
-        let start = inner.history.start_below(inner.replica.log().start);
+            inner.visible(inner.leader_log(LeaderEpoch::NONE)?).deletable_upto(&self.0.name, upto)?;
+        let start = inner.history.start_across_tiers(inner.replica.log().start);
         Ok((wanted.max(start), inner.replica.leader_epoch()))
     }
 }

@@ -1,15 +1,15 @@
-//! The log start of a mirrored partition's source, which limits the retention of the copy.
+//! The log start of the upstream partition, which limits the retention of its copy.
 
 use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The log start of a copy's source. It is not stored, so a copy keeps all its records until its
-/// leader has heard from the source.
+/// The log start of the upstream partition that this one copies. It is not stored, so a copy keeps
+/// all its records until its leader has learnt this offset.
 #[derive(Debug, Default)]
-pub struct SourceStart(AtomicI64);
+pub struct UpstreamStart(AtomicI64);
 
-impl SourceStart {
-    /// The source has deleted the records below this offset.
+impl UpstreamStart {
+    /// The upstream partition has deleted the records below this offset.
     pub fn offset(&self) -> Offset {
         Offset(self.0.load(Ordering::Relaxed))
     }

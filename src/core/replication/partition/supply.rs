@@ -70,13 +70,13 @@ pub enum ReplicaRecords {
 /// A [`ReplicaFetchResult`] that is small enough to move cheaply, and holds one batch without an
 /// allocation.
 #[derive(Debug)]
-pub(super) enum Supply {
+pub(super) enum PartitionResponse {
     Records {
         high_watermark: Offset,
         log_start: Offset,
         log_end: Offset,
         spared_above: Option<Offset>,
-        records: Supplied,
+        records: ResponseRecords,
     },
     Diverging {
         high_watermark: Offset,
@@ -86,20 +86,20 @@ pub(super) enum Supply {
     },
 }
 
-/// The [`ReplicaRecords`] of a [`Supply`].
+/// The [`ReplicaRecords`] of a [`PartitionResponse`].
 #[derive(Debug)]
-pub(super) enum Supplied {
+pub(super) enum ResponseRecords {
     Ready(SmallVec<Bytes, 1>),
     Cold(Box<ReadPlan>),
 }
 
-impl Supply {
+impl PartitionResponse {
     fn into_result(self) -> ReplicaFetchResult {
         match self {
             Self::Records { high_watermark, log_start, log_end, spared_above, records } => {
                 let records = match records {
-                    Supplied::Ready(batches) => ReplicaRecords::Ready(batches.into_vec()),
-                    Supplied::Cold(plan) => ReplicaRecords::Cold(*plan),
+                    ResponseRecords::Ready(batches) => ReplicaRecords::Ready(batches.into_vec()),
+                    ResponseRecords::Cold(plan) => ReplicaRecords::Cold(*plan),
                 };
                 ReplicaFetchResult::Records {
                     high_watermark,
@@ -131,7 +131,7 @@ impl Partition {
 impl Followers<'_> {
     /// The snapshot of producer state below `start`, which a follower needs if it restarts its log
     /// there.
-    pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
+    pub(super) fn producer_snapshot(&self, start: Offset) -> Option<Bytes> {
         let inner = self.0.lock();
         inner.log.as_ref()?.producer_state().snapshot_below(start).map(Bytes::from)
     }
@@ -146,7 +146,7 @@ impl Followers<'_> {
         fetch: &ReplicaFetch,
     ) -> Result<ReplicaFetchResult, ReplicaError> {
         self.fetch_from(fetch, Some(fetch.claim.end), self.0.clock.monotonic_ms())
-            .map(Supply::into_result)
+            .map(PartitionResponse::into_result)
     }
 
     /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
@@ -155,18 +155,18 @@ impl Followers<'_> {
         fetch: &ReplicaFetch,
         from: Option<Offset>,
         now_ms: i64,
-    ) -> Result<Supply, ReplicaError> {
+    ) -> Result<PartitionResponse, ReplicaError> {
         let mut inner = self.0.lock();
-        let supply = inner.fetch_as_replica(fetch, from, now_ms);
+        let partition_response = inner.fetch_as_replica(fetch, from, now_ms);
         inner.deferred.wake |= fetch.fresh
-            && supply.is_ok()
+            && partition_response.is_ok()
             && inner.follower_starts.note(
                 fetch.claim.follower,
                 fetch.claim.leader_epoch,
                 fetch.log_start,
             );
         self.0.release(inner);
-        supply
+        partition_response
     }
 
     /// Counts a fetch that only acknowledges records, and takes the lock only if that completes a
@@ -191,11 +191,11 @@ impl Followers<'_> {
     /// [`Error::NotLeader`], [`Error::Storage`].
     pub fn low_watermark(&self, replicas: &[NodeId]) -> Result<Offset, Error> {
         let inner = self.0.lock();
-        let own = inner.visible(inner.led_log(LeaderEpoch::NONE)?).log_start();
+        let leader_start = inner.visible(inner.leader_log(LeaderEpoch::NONE)?).log_start();
         let epoch = inner.replica.leader_epoch();
         let others = replicas.iter().filter(|id| **id != self.0.node);
         let starts = others.map(|id| inner.follower_starts.of(*id, epoch));
-        Ok(starts.fold(own, Offset::min))
+        Ok(starts.fold(leader_start, Offset::min))
     }
 
     /// Applies a follower's report that more of its log is on disk.
@@ -216,8 +216,8 @@ impl Followers<'_> {
         let mut inner = self.0.lock();
         inner.check_replica(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
-        // The rules would ignore the report, and an idle follower would send no other, so it is
-        // told to fetch.
+        // The state machine would ignore the report, and an idle follower would send no other, so
+        // it is told to fetch.
         if progress.is_none_or(|progress| !progress.accepts_reports()) {
             return Err(ReplicaError::NameAgain);
         }
@@ -250,7 +250,7 @@ impl Followers<'_> {
         let leader = inner.replica.leader();
         let followers = leader.into_iter().flat_map(replica::Leader::followers);
         let lag = |(node, progress): (NodeId, &replica::Progress)| {
-            progress.end.map(|theirs| (node, end.since(theirs).max(0)))
+            progress.end.map(|follower_end| (node, end.since(follower_end).max(0)))
         };
         followers.filter_map(lag).collect()
     }
@@ -278,18 +278,18 @@ impl Followers<'_> {
     ) -> Option<NodeId> {
         let inner = self.0.lock();
         let leader = inner.replica.leader()?;
-        let is_near = |node: NodeId| racks.get(&node).is_some_and(|its| its == rack);
-        if rack.is_empty() || is_near(self.0.node) || offset < inner.replica.log().start {
+        let is_in_rack = |node: NodeId| racks.get(&node).is_some_and(|node_rack| node_rack == rack);
+        if rack.is_empty() || is_in_rack(self.0.node) || offset < inner.replica.log().start {
             return None;
         }
-        let near = leader.followers().filter_map(|(node, progress)| {
-            let usable = is_near(node)
+        let candidates = leader.followers().filter_map(|(node, progress)| {
+            let usable = is_in_rack(node)
                 && leader.isr().contains(&node)
                 && progress.broker_epoch.is_some()
                 && progress.end.is_some_and(|end| end >= offset);
             usable.then_some((progress.end, Reverse(node)))
         });
-        near.max().map(|(_, Reverse(node))| node)
+        candidates.max().map(|(_, Reverse(node))| node)
     }
 }
 
@@ -318,7 +318,7 @@ impl Inner {
         let log = self
             .log
             .as_ref()
-            .filter(|_| !self.condition.is_ending())
+            .filter(|_| !self.condition.is_closing())
             .ok_or(ReplicaError::NotLeader)?;
         Ok(self.replica.validate_fetch(claim, log.epoch_end_offset(claim.last_epoch)))
     }
@@ -328,7 +328,7 @@ impl Inner {
         fetch: &ReplicaFetch,
         from: Option<Offset>,
         now_ms: i64,
-    ) -> Result<Supply, ReplicaError> {
+    ) -> Result<PartitionResponse, ReplicaError> {
         let claim = &fetch.claim;
         let validation = self.validate_fetch(claim)?;
         if matches!(validation, FetchValidation::Serve | FetchValidation::Diverging { .. })
@@ -378,7 +378,7 @@ impl Inner {
             FetchValidation::Diverging { epoch, end } => {
                 let high_watermark = self.replica.high_watermark();
                 let response =
-                    Supply::Diverging { high_watermark, log_start: log.start, epoch, end };
+                    PartitionResponse::Diverging { high_watermark, log_start: log.start, epoch, end };
                 return Ok(response);
             }
             FetchValidation::OutOfRange => {
@@ -386,22 +386,22 @@ impl Inner {
             }
             refused => return Err(refusal(refused)),
         }
-        self.supply(fetch, from)
+        self.partition_response(fetch, from)
     }
 
-    fn supply(&self, fetch: &ReplicaFetch, from: Option<Offset>) -> Result<Supply, ReplicaError> {
+    fn partition_response(&self, fetch: &ReplicaFetch, from: Option<Offset>) -> Result<PartitionResponse, ReplicaError> {
         let log = self.log.as_ref().ok_or(ReplicaError::NotLeader)?;
         let end = log.log_end_offset();
         let records = match from.filter(|from| *from != end) {
             Some(from) => read(log, from, fetch)?,
-            None => Supplied::Ready(SmallVec::new()),
+            None => ResponseRecords::Ready(SmallVec::new()),
         };
         let leader = self.replica.leader();
-        Ok(Supply::Records {
+        Ok(PartitionResponse::Records {
             high_watermark: self.replica.high_watermark(),
             log_start: log.log_start_offset(),
             log_end: end,
-            spared_above: leader.and_then(|leader| leader.spares_above(fetch.claim.follower)),
+            spared_above: leader.and_then(|leader| leader.unneeded_above(fetch.claim.follower)),
             records,
         })
     }
@@ -421,12 +421,12 @@ fn read(
     log: &purlin_storage::Log,
     from: Offset,
     fetch: &ReplicaFetch,
-) -> Result<Supplied, ReplicaError> {
+) -> Result<ResponseRecords, ReplicaError> {
     if let Some(batches) = log.read_cached(from, fetch.bytes_max, fetch.at_least_one) {
-        return Ok(Supplied::Ready(batches));
+        return Ok(ResponseRecords::Ready(batches));
     }
     match log.read(from, log.log_end_offset(), fetch.bytes_max, fetch.at_least_one) {
-        Ok(plan) => Ok(Supplied::Cold(Box::new(plan))),
+        Ok(plan) => Ok(ResponseRecords::Cold(Box::new(plan))),
         Err(purlin_storage::Error::OutOfRange { start, end, .. }) => {
             Err(ReplicaError::OffsetOutOfRange { start, end })
         }

@@ -1,13 +1,12 @@
 //! The partitions that live on this node.
 
 use super::Partition;
-use super::activity::Active;
-use super::key::Key;
-use super::rejected::Rejected;
+use super::activity::ActivePartitions;
+use super::rejected::RejectedBatches;
 use super::remote::ReaderSlot;
 use purlin_base::env::sync::RwLock;
 use purlin_base::remote_tier::RemoteReader;
-use purlin_base::types::{PartitionIndex, TopicId, TopicPartition};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId, TopicPartition};
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -26,20 +25,20 @@ pub struct Table {
     /// Counts the insertions, so that `wait_for` can wait for one.
     version: watch::Sender<u64>,
     remote: Arc<ReaderSlot>,
-    rejected: Box<Rejected>,
-    active: Arc<Active>,
+    rejected: Box<RejectedBatches>,
+    active: Arc<ActivePartitions>,
 }
 
-/// Where a pass over the resting partitions continues.
+/// Where a pass over the inactive partitions continues.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Sweep(Option<Key>);
+pub struct Sweep(Option<PartitionId>);
 
 #[derive(Debug, Default)]
 struct Inner {
     by_name: BTreeMap<TopicPartition, Arc<Partition>>,
-    by_id: FxHashMap<(TopicId, PartitionIndex), Arc<Partition>>,
+    by_id: FxHashMap<PartitionId, Arc<Partition>>,
     /// The keys of `by_id`, in order.
-    ids: BTreeSet<(TopicId, PartitionIndex)>,
+    ids: BTreeSet<PartitionId>,
 }
 
 impl Default for Table {
@@ -62,7 +61,7 @@ impl Table {
     }
 
     /// The batches that this node has rejected, also of partitions that it lacks.
-    pub fn rejected(&self) -> &Rejected {
+    pub fn rejected(&self) -> &RejectedBatches {
         &self.rejected
     }
 
@@ -81,7 +80,7 @@ impl Table {
     /// The partition of that topic id.
     #[must_use]
     pub fn by_id(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<Arc<Partition>> {
-        self.inner.read().by_id.get(&(topic_id, partition)).cloned()
+        self.inner.read().by_id.get(&PartitionId::new(topic_id, partition)).cloned()
     }
 
     /// All partitions, by name.
@@ -93,14 +92,14 @@ impl Table {
     /// The partitions that have changed lately, or have work left.
     pub fn active(&self) -> Vec<Arc<Partition>> {
         let inner = self.inner.read();
-        let mut found = Vec::new();
+        let mut partitions = Vec::new();
         // A partition that was removed from the table may have marked itself active since.
         self.active.keys().retain(|key| {
             let partition = inner.by_id.get(key);
-            found.extend(partition.cloned());
+            partitions.extend(partition.cloned());
             partition.is_some()
         });
-        found
+        partitions
     }
 
     /// False only if [`Self::active`] is empty.
@@ -108,25 +107,25 @@ impl Table {
         !self.active.keys().is_empty()
     }
 
-    /// [`Self::active`], and the next slice of the resting partitions. A reader only flags the
-    /// faults that it finds, so resting partitions need a visit too.
+    /// [`Self::active`], and the next slice of the inactive partitions. A reader only flags the
+    /// faults that it finds, so inactive partitions need a visit too.
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
-        let mut found = self.active();
+        let mut partitions = self.active();
         let inner = self.inner.read();
         let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
         let next = inner.ids.range((after, Bound::Unbounded));
         // With many active partitions, passes take longer and come less often, so each takes a
         // larger slice.
-        let count = SWEEP_PARTITIONS_MIN.max(found.len());
+        let count = SWEEP_PARTITIONS_MIN.max(partitions.len());
         let keys = Vec::from_iter(next.take(count));
         sweep.0 = keys.get(count - 1).map(|last| **last);
         let active = self.active.keys();
-        let resting = keys.into_iter().filter(|key| !active.contains(key));
-        found.extend(resting.filter_map(|key| inner.by_id.get(key).cloned()));
-        found
+        let inactive = keys.into_iter().filter(|key| !active.contains(key));
+        partitions.extend(inactive.filter_map(|key| inner.by_id.get(key).cloned()));
+        partitions
     }
 
-    /// Calls [`Partition::tick`] on the active partitions, and lets the idle ones among them rest.
+    /// Calls [`Partition::tick`] on the active partitions, and deactivates the idle ones.
     pub fn tick(&self) {
         for partition in self.active() {
             partition.tick();
@@ -136,8 +135,9 @@ impl Table {
 
     /// The partitions of one topic that are here.
     pub fn indexes_of(&self, topic_id: TopicId) -> Vec<PartitionIndex> {
-        let all = (topic_id, PartitionIndex(0))..=(topic_id, PartitionIndex(i32::MAX));
-        self.inner.read().ids.range(all).map(|(_, index)| *index).collect()
+        let first = PartitionId::new(topic_id, PartitionIndex(0));
+        let last = PartitionId::new(topic_id, PartitionIndex(i32::MAX));
+        self.inner.read().ids.range(first..=last).map(|id| id.partition).collect()
     }
 
     /// The number of partitions.
@@ -156,16 +156,17 @@ impl Table {
     pub fn insert(&self, partition: Arc<Partition>) -> Option<Arc<Partition>> {
         partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote));
         let name = partition.topic_partition().clone();
+        let id = PartitionId::new(partition.topic_id(), name.partition);
         let replaced = {
             let mut inner = self.inner.write();
             let replaced = inner.by_name.insert(name.clone(), Arc::clone(&partition));
             if let Some(old) = &replaced {
-                inner.by_id.remove(&(old.topic_id(), name.partition));
-                inner.ids.remove(&(old.topic_id(), name.partition));
+                inner.by_id.remove(&PartitionId::new(old.topic_id(), name.partition));
+                inner.ids.remove(&PartitionId::new(old.topic_id(), name.partition));
             }
-            inner.ids.insert((partition.topic_id(), name.partition));
-            self.active.keys().insert((partition.topic_id(), name.partition));
-            inner.by_id.insert((partition.topic_id(), name.partition), partition);
+            inner.ids.insert(id);
+            self.active.keys().insert(id);
+            inner.by_id.insert(id, partition);
             replaced
         };
         self.version.send_modify(|version| *version += 1);
@@ -175,8 +176,8 @@ impl Table {
     /// Removes the partition of that topic id; a newer one under the same name stays.
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<Arc<Partition>> {
         let mut inner = self.inner.write();
-        let removed = inner.by_id.remove(&(topic_id, partition))?;
-        inner.ids.remove(&(topic_id, partition));
+        let removed = inner.by_id.remove(&PartitionId::new(topic_id, partition))?;
+        inner.ids.remove(&PartitionId::new(topic_id, partition));
         inner.by_name.remove(removed.topic_partition());
         Some(removed)
     }
@@ -191,8 +192,8 @@ impl Table {
         let mut version = self.version.subscribe();
         loop {
             version.borrow_and_update();
-            if let Some(found) = self.by_id(topic_id, partition) {
-                return Some(found);
+            if let Some(added) = self.by_id(topic_id, partition) {
+                return Some(added);
             }
             match tokio::time::timeout_at(deadline, version.changed()).await {
                 Ok(Ok(())) => {}

@@ -477,11 +477,11 @@ async fn whoever_reads_old_records_in_order_finds_the_next_piece_read() {
     let load = |offset| partition.reads().load(Records::Cold(plan(offset, bytes_max)));
 
     load(0).await.expect("loads");
-    assert!(partition.ahead.take(&plan(1, bytes_max)).await.is_none(), "one read is no habit");
+    assert!(partition.read_ahead.take(&plan(1, bytes_max)).await.is_none(), "one read is no habit");
     load(1).await.expect("loads");
-    let ahead = partition.ahead.take(&plan(2, bytes_max)).await.expect("read ahead");
+    let ahead = partition.read_ahead.take(&plan(2, bytes_max)).await.expect("read ahead");
     assert_eq!(ahead, load(2).await.expect("loads"), "the same as from the disk");
-    assert!(partition.ahead.take(&plan(3, bytes_max - 1)).await.is_none(), "more than is wanted");
+    assert!(partition.read_ahead.take(&plan(3, bytes_max - 1)).await.is_none(), "more than is wanted");
     assert_eq!(BatchIter::new(&load(3).await.expect("loads")).count(), 1);
 }
 

@@ -7,7 +7,7 @@
 //! - No request to the bucket is awaited under the lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
 
-use super::history::Evicted;
+use super::history::RemoteOnlyRange;
 use super::{
     DeferredActions, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest,
     ReadResult, Records,
@@ -27,11 +27,11 @@ use tokio::time::{Instant, timeout_at};
 const EMPTY_BLOCKS_MAX: usize = 8;
 
 /// Checks the replica's role and the offset for one kind of read.
-pub(super) type Admit = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
+pub(super) type ReadCheck = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
 
 impl remote_tier::Wake for Partition {
     fn wake(&self) {
-        self.finish(DeferredActions { wake: true, ..DeferredActions::default() });
+        self.run_deferred(DeferredActions { wake: true, ..DeferredActions::default() });
     }
 }
 
@@ -52,7 +52,7 @@ impl TieredLog<'_> {
             topic: self.0.topic_id,
             index: self.0.name.partition,
             pointer,
-            reader: self.0.myself.clone(),
+            reader: self.0.weak_self.clone(),
         }
     }
 
@@ -66,7 +66,7 @@ impl TieredLog<'_> {
         self.0.tiers.reader()?.read(self.at(pointer), offsets, bytes_max, at_least_one)
     }
 
-    fn evicted(self) -> Option<Evicted> {
+    fn evicted(self) -> Option<RemoteOnlyRange> {
         let inner = self.0.lock();
         inner.history.evicted(inner.log.as_ref()?)
     }
@@ -84,7 +84,7 @@ impl TieredLog<'_> {
 
     /// As [`Reads::read`](super::Reads::read), but waits for the download of remote records.
     pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadResult, Error> {
-        settled(|| match self.read_tiers(Inner::admit_led, request, Audience::Consumer) {
+        settled(|| match self.read_tiers(Inner::check_leader_read, request, Audience::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
             done => Ok(done.map(|(response, _)| response.joined())),
         })
@@ -117,7 +117,7 @@ impl TieredLog<'_> {
     /// response is empty, and comes with a `Miss` to wait for.
     pub(super) fn read_tiers(
         self,
-        admit: Admit,
+        check_read: ReadCheck,
         mut request: ReadRequest,
         audience: Audience,
     ) -> Result<(ReadResult, Option<Miss>), Error> {
@@ -125,7 +125,7 @@ impl TieredLog<'_> {
         let mut skips = 0;
         loop {
             let inner = self.0.lock();
-            let log = admit(&inner, &request)?;
+            let log = check_read(&inner, &request)?;
             let Some(evicted) =
                 inner.history.evicted(log).filter(|evicted| request.offset < evicted.offsets.end)
             else {
@@ -173,7 +173,7 @@ impl TieredLog<'_> {
     pub(super) async fn search_evicted(
         self,
         spec: OffsetSpec,
-        (local, evicted): (ListedOffset, Option<Evicted>),
+        (local, evicted): (ListedOffset, Option<RemoteOnlyRange>),
     ) -> Result<ListedOffset, Error> {
         let min_timestamp = match spec {
             OffsetSpec::Timestamp(target) => target,
@@ -185,7 +185,7 @@ impl TieredLog<'_> {
         };
         let tier = self.at(evicted.pointer);
         let offsets = evicted.offsets.clone();
-        let found = match (self.0.tiers.reader(), spec) {
+        let matched = match (self.0.tiers.reader(), spec) {
             (Ok(reader), OffsetSpec::MaxTimestamp) => {
                 reader.newest(tier, min_timestamp, offsets).await
             }
@@ -194,10 +194,10 @@ impl TieredLog<'_> {
         };
         let listed =
             |(timestamp, offset, leader_epoch)| ListedOffset { offset, timestamp, leader_epoch };
-        match found {
-            Ok(found) => Ok(found.map_or(local, listed)),
+        match matched {
+            Ok(matched) => Ok(matched.map_or(local, listed)),
             // Expiry may have deleted what the older manifest lists.
-            Err(_) if self.evicted().is_none_or(|now| now.pointer != evicted.pointer) => {
+            Err(_) if self.evicted().is_none_or(|current| current.pointer != evicted.pointer) => {
                 Err(Error::OffsetNotAvailable)
             }
             Err(error) => Err(self.note_fault(evicted.offsets.start, error)),
@@ -238,7 +238,7 @@ impl TieredLog<'_> {
 
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
     pub async fn probe_reads(self) {
-        if let Some(Evicted { pointer, offsets, .. }) =
+        if let Some(RemoteOnlyRange { pointer, offsets, .. }) =
             self.evicted().filter(|_| self.0.tiers.fault_offset().is_none())
             && let Ok(reader) = self.0.tiers.reader()
             && let Some(error) = reader.probe(self.at(pointer)).await
@@ -263,10 +263,10 @@ impl TieredLog<'_> {
     /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.
     pub fn max_timestamp_below(self, offset: Offset) -> Option<TimestampMs> {
         let inner = self.0.lock();
-        let is_whole = |log: &&Log| {
+        let is_intact = |log: &&Log| {
             log.corrupt_ranges().first_offset().is_none()
                 && log.log_start_offset() <= inner.history.log_start()
         };
-        inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
+        inner.log.as_ref().filter(is_intact)?.segments().max_timestamp_below(offset).ok()
     }
 }

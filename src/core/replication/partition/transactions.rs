@@ -3,7 +3,7 @@
 //! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken
 //! before that, and checked with the append, detects a marker that landed in between.
 
-use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, Past, Sender, Write};
+use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, LastTransaction, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -127,20 +127,20 @@ impl Transactions<'_> {
         }
         let inner = &mut *self.0.lock();
         // If the guard is broken, the append fails and reports why.
-        let is_unended = inner.check_unended(guard).is_ok();
-        let Some(log) = inner.log.as_ref().filter(|_| is_unended) else { return Ok(()) };
+        let is_same_transaction = inner.check_same_transaction(guard).is_ok();
+        let Some(log) = inner.log.as_ref().filter(|_| is_same_transaction) else { return Ok(()) };
         let (id, epoch) = guard.producer();
         let opening =
             log.producer_state().opening_after_abort(id, epoch).filter(|_| !guard.trusts_opening);
-        let past = match log.producer_state().has_aborted(id, epoch) {
-            None => Past::Nothing,
+        let last_transaction = match log.producer_state().has_aborted(id, epoch) {
+            None => LastTransaction::Nothing,
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
-                Past::Open { opening: opening.map(|(sequence, _)| sequence) }
+                LastTransaction::Open { opening: opening.map(|(sequence, _)| sequence) }
             }
             // The marker has this epoch, but the transaction that it ended had an older one.
-            Some(_) if guard.is_version_2 => Past::Nothing,
-            Some(false) => Past::Committed,
-            Some(true) => Past::Aborted {
+            Some(_) if guard.is_version_2 => LastTransaction::Nothing,
+            Some(false) => LastTransaction::Committed,
+            Some(true) => LastTransaction::Aborted {
                 has_batches: log.producer_state().next_sequence(id, epoch).is_some(),
             },
         };
@@ -154,8 +154,8 @@ impl Transactions<'_> {
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);
         let result =
-            inner.writers.check((id, epoch), write, past, differs, self.0.clock.monotonic_ms());
-        result.inspect_err(|why| connection.reject(*why))
+            inner.writers.check((id, epoch), write, last_transaction, differs, self.0.clock.monotonic_ms());
+        result.inspect_err(|reason| connection.reject(*reason))
     }
 
     /// Whether the guarded write may still be appended.
@@ -175,7 +175,7 @@ impl Transactions<'_> {
         // whereas an early one expires no record.
         let batch = marker.to_batch(self.0.clock.earliest());
         self.0.append_with(batch, Origin::Coordinator, |inner, batch| {
-            let log = inner.led_log(epoch)?;
+            let log = inner.leader_log(epoch)?;
             if !is_current(inner.replica.leader_epoch()) {
                 return Err(Error::FencedEpoch);
             }
@@ -210,7 +210,7 @@ impl Transactions<'_> {
     /// `age_ms`. Empty on a follower.
     pub fn older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
         let inner = self.0.lock();
-        let log = inner.led_log(LeaderEpoch::NONE);
+        let log = inner.leader_log(LeaderEpoch::NONE);
         log.map(|log| log.producer_state().transactions_older_than(self.0.clock.earliest(), age_ms))
             .unwrap_or_default()
     }
@@ -218,7 +218,7 @@ impl Transactions<'_> {
 
 impl Inner {
     pub(super) fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
-        let log = self.check_unended(guard)?;
+        let log = self.check_same_transaction(guard)?;
         // The producer has used a newer connection since `screen`. Its retry is screened again.
         if guard.sender.is_some_and(|sender| self.writers.is_superseded(guard.producer(), sender)) {
             return Err(Error::NotLeader);
@@ -235,8 +235,8 @@ impl Inner {
     }
 
     /// The log, if the transaction is still the one that `guard` was taken in.
-    fn check_unended(&self, guard: &TxnGuard) -> Result<&Log, Error> {
-        let log = self.led_log(LeaderEpoch::NONE)?;
+    fn check_same_transaction(&self, guard: &TxnGuard) -> Result<&Log, Error> {
+        let log = self.leader_log(LeaderEpoch::NONE)?;
         // Another leader may have appended the marker.
         if self.replica.leader_epoch() != guard.leader_epoch {
             return Err(Error::NotLeader);

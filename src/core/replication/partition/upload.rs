@@ -45,11 +45,11 @@ impl Uploads<'_> {
     ) -> Result<LocalLog, Error> {
         let now = self.partition.clock.now();
         let inner = self.partition.lock();
-        let log = inner.led_log(self.epoch)?;
+        let log = inner.leader_log(self.epoch)?;
         let start = log.log_start_offset();
         let high_watermark = inner.replica.high_watermark();
-        let pending = match position.filter(|known| known.offset == uploaded.max(start)) {
-            Some(known) => known,
+        let pending = match position.filter(|cached| cached.offset == uploaded.max(start)) {
+            Some(cached) => cached,
             None => *position.insert(log.segments().position_of(uploaded.max(start))?),
         };
         let retention = log.retention(now, high_watermark).with_pauses(pauses);
@@ -70,7 +70,7 @@ impl Uploads<'_> {
     /// The first local offset from `from` on, and the bytes from there to the log end.
     pub fn local_tail(&self, from: Offset) -> Result<(Offset, u64), Error> {
         let inner = self.partition.lock();
-        let log = inner.led_log(self.epoch)?;
+        let log = inner.leader_log(self.epoch)?;
         let from = from.max(log.log_start_offset());
         Ok((from, log.segments().bytes_from(log.segments().position_of(from)?)))
     }
@@ -86,22 +86,22 @@ impl Uploads<'_> {
         let plan = |log: &Log| {
             (log.read(offsets.start, offsets.end, bytes_max, true), log.log_dir().job_memory())
         };
-        let (plan, memory) = self.partition.lock().led_log(self.epoch).map(plan)?;
+        let (plan, memory) = self.partition.lock().leader_log(self.epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
-        Ok(read.inspect_err(|error| self.partition.integrity().found_corruption(error))?)
+        Ok(read.inspect_err(|error| self.partition.integrity().record_corruption(error))?)
     }
 
     /// The aborted transactions that overlap stable offsets.
     pub fn aborted_among(&self, offsets: Range<Offset>) -> Result<Vec<Aborted>, Error> {
         let inner = self.partition.lock();
-        let log = inner.led_log(self.epoch)?;
-        let found = log.segments().aborted_transactions(offsets.start, offsets.end)?;
-        let found = found.into_iter().map(|one| Aborted {
-            producer_id: one.producer_id,
-            first_offset: one.first_offset,
-            last_offset: one.last_offset,
+        let log = inner.leader_log(self.epoch)?;
+        let aborted = log.segments().aborted_transactions(offsets.start, offsets.end)?;
+        let aborted = aborted.into_iter().map(|transaction| Aborted {
+            producer_id: transaction.producer_id,
+            first_offset: transaction.first_offset,
+            last_offset: transaction.last_offset,
         });
-        Ok(found.collect())
+        Ok(aborted.collect())
     }
 
     /// The leader's current offsets, for a restore point.
@@ -110,7 +110,7 @@ impl Uploads<'_> {
         pauses_compaction: bool,
     ) -> Result<(OffsetSnapshot, Option<CompactionPause>), Error> {
         let inner = self.partition.lock();
-        let log = inner.led_log(self.epoch)?;
+        let log = inner.leader_log(self.epoch)?;
         if !inner.replica.knows_high_watermark() {
             return Err(Error::OffsetNotAvailable);
         }

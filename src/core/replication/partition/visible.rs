@@ -33,7 +33,7 @@ impl VisibleLog<'_> {
     /// The first offset of both tiers.
     pub(super) fn log_start(&self) -> Offset {
         let log = self.log;
-        self.history.start_below(log.log_start_offset())
+        self.history.start_across_tiers(log.log_start_offset())
     }
 
     pub(super) fn offsets(&self) -> Offsets {
@@ -83,7 +83,7 @@ impl VisibleLog<'_> {
     /// last record belongs to the current epoch.
     fn at(&self, offset: Offset) -> ListedOffset {
         let log = self.log;
-        let own = match self.history.bounds().pointer() {
+        let stored_epoch = match self.history.bounds().pointer() {
             Some(pointer) if offset < log.log_start_offset() => Some(pointer.epoch_at(offset)),
             _ if offset < log.log_end_offset() => log.epochs().epoch_for(offset),
             _ => None,
@@ -91,7 +91,7 @@ impl VisibleLog<'_> {
         ListedOffset {
             offset,
             timestamp: TimestampMs::NONE,
-            leader_epoch: own.unwrap_or_else(|| self.replica.leader_epoch()),
+            leader_epoch: stored_epoch.unwrap_or_else(|| self.replica.leader_epoch()),
         }
     }
 
@@ -128,7 +128,7 @@ impl VisibleLog<'_> {
                     Occupied::Nothing => break Records::Ready(without_records),
                 };
                 match plan.read_on(log, next) {
-                    Some(further) => (plan, without_records) = (further, bytes),
+                    Some(next_plan) => (plan, without_records) = (next_plan, bytes),
                     None => break Records::Ready(bytes),
                 }
             }

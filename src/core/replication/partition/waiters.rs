@@ -2,7 +2,7 @@
 //! changes.
 
 use super::Error;
-use super::serve::{Index, Ready, Update};
+use super::serve::{Index, ReadyQueue, Update};
 use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
@@ -180,7 +180,7 @@ pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 pub(super) type Watchers = Listeners<Arc<Notify>>;
 
 /// The followers' fetch sessions that have this partition, with its index in each.
-pub(super) type Sessions = Listeners<(Arc<Ready>, Index)>;
+pub(super) type Sessions = Listeners<(Arc<ReadyQueue>, Index)>;
 
 impl<T> Listeners<T> {
     pub(super) fn new() -> Self {
@@ -206,15 +206,15 @@ impl<T> Listeners<T> {
 impl Watchers {
     pub(super) fn wake_all(&self) {
         for (_, wake) in &*self.0.lock() {
-            // Leaves a permit when nobody waits just now, so that no news is lost.
+            // Leaves a permit when nobody waits just now, so that no wake-up is lost.
             wake.notify_one();
         }
     }
 }
 
 impl Sessions {
-    /// Notifies every session of news, which is sent `at_once` or along with other news. Without an
-    /// `update`, the sessions have to read it from the partition.
+    /// Notifies every session of a change, which is sent `at_once` or along with later ones.
+    /// Without an `update`, the sessions have to read it from the partition.
     pub(super) fn notify(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());

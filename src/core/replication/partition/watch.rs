@@ -1,7 +1,7 @@
 //! Registers consumers' fetches and followers' fetch sessions for a partition's changes.
 
 use super::Partition;
-use super::serve::{Index, Ready};
+use super::serve::{Index, ReadyQueue};
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
@@ -30,15 +30,15 @@ impl Partition {
     pub fn watch(&self, wake: Arc<Notify>) -> Option<WatchGuard> {
         let id = self.watchers.add(wake, WATCHERS_PER_PARTITION_MAX)?;
         let remove = |partition: &Self, id| partition.watchers.remove(id);
-        Some(WatchGuard { partition: self.myself.clone(), id, remove })
+        Some(WatchGuard { partition: self.weak_self.clone(), id, remove })
     }
 
-    /// Puts the partition into `ready` whenever it has news for followers, until the guard is
+    /// Puts the partition into `ready` whenever it has changes for followers, until the guard is
     /// dropped.
-    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> WatchGuard {
+    pub(super) fn join_session(&self, ready: Arc<ReadyQueue>, index: Index) -> WatchGuard {
         // The list needs no limit, because sessions are bounded and each has one entry.
         let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");
         let remove = |partition: &Self, id| partition.sessions.remove(id);
-        WatchGuard { partition: self.myself.clone(), id, remove }
+        WatchGuard { partition: self.weak_self.clone(), id, remove }
     }
 }

@@ -10,7 +10,7 @@ use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
 /// A follower keeps up if a tick committed this many times the records that it lacks.
-const PACE: i64 = 10;
+const KEEP_UP_FACTOR: i64 = 10;
 /// Waits that lead to no join, as when the controller refuses a demoted node, back off to this.
 const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 
@@ -37,7 +37,7 @@ impl CatchUp {
     pub(super) fn tick(&mut self, reached: Option<Offset>, high_watermark: Offset) {
         let trailing = reached.filter(|reached| *reached < high_watermark);
         let keeps_up = trailing.zip(self.before).is_some_and(|(reached, before)| {
-            (high_watermark.0 - reached.0) <= (high_watermark.0 - before.0) / PACE
+            (high_watermark.0 - reached.0) <= (high_watermark.0 - before.0) / KEEP_UP_FACTOR
         });
         let count = self.ticks_kept_up.wrapping_add(u32::from(keeps_up));
         let is_due = count.is_power_of_two() || count.is_multiple_of(TICKS_BETWEEN_WAITS_MAX);

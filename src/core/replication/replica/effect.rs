@@ -40,17 +40,18 @@ pub enum Effect {
     Truncate {
         /// Where the log is to end.
         to: Offset,
-        /// Whether records that were known as committed go: only an unclean election does that.
+        /// Whether this removes records that were known to be committed, which only an unclean
+        /// election causes.
         unclean: bool,
     },
-    /// Drop the local log and begin anew at `at`, then say [`super::Input::Truncated`].
+    /// Drop the local log and start a new one at `at`, then report [`super::Input::Truncated`].
     Restart {
         /// Where the log is to start.
         at: Offset,
         /// As for [`Effect::Truncate`].
         unclean: bool,
     },
-    /// Move the log start up with the leader's, then say [`super::Input::StartRaised`].
+    /// Move the log start up with the leader's, then report [`super::Input::StartRaised`].
     RaiseStart(Offset),
 }
 

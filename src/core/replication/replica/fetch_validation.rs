@@ -7,14 +7,14 @@ use super::State;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 
-/// What a follower says of itself in a fetch.
+/// The epochs and the log end that a follower states in a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FetchClaim {
     /// The follower that fetches.
     pub follower: NodeId,
     /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The leader epoch that it believes in.
+    /// The leader epoch that the follower knows.
     pub leader_epoch: LeaderEpoch,
     /// The fetch offset, which is the follower's log end offset.
     pub end: Offset,
@@ -38,11 +38,11 @@ pub enum FetchValidation {
     OutOfRange,
     /// This node does not lead.
     NotLeader,
-    /// The follower's leader epoch is older than this leadership: it has to hear of the new one.
+    /// The follower's leader epoch is older than this leadership: it has to learn of the new one.
     FencedEpoch,
-    /// The follower's leader epoch is newer than what this node has heard of.
+    /// The follower's leader epoch is newer than what this node knows.
     UnknownEpoch,
-    /// The follower is no replica, as far as this leader has heard.
+    /// The follower is no replica, as far as this leader knows.
     NotReplica,
     /// The follower is fenced, or registered anew since.
     StaleBroker,
@@ -57,11 +57,11 @@ impl State {
         claim: &FetchClaim,
         epoch_end: (LeaderEpoch, Offset),
     ) -> FetchValidation {
-        let ours = self.leader_epoch();
-        if claim.leader_epoch < ours && !Mutant::OldEpochFetchCounted.is_active() {
+        let local_epoch = self.leader_epoch();
+        if claim.leader_epoch < local_epoch && !Mutant::OldEpochFetchCounted.is_active() {
             return FetchValidation::FencedEpoch;
         }
-        if claim.leader_epoch > ours {
+        if claim.leader_epoch > local_epoch {
             return FetchValidation::UnknownEpoch;
         }
         let Some(leader) = self.leader() else { return FetchValidation::NotLeader };

@@ -20,7 +20,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Whom this replica copies from.
+    /// The leader that this replica fetches from.
     #[must_use]
     pub fn leader(&self) -> NodeId {
         self.leader
@@ -45,7 +45,7 @@ impl Follower {
     }
 }
 
-/// The metadata says that another node leads.
+/// Makes this replica a follower of `leader`, unless `epoch` is stale.
 pub(super) fn follow(
     state: &mut State,
     leader: NodeId,
@@ -55,7 +55,7 @@ pub(super) fn follow(
     if epoch < state.leader_epoch() && !Mutant::OlderLeadershipTaken.is_active() {
         return;
     }
-    if state.follower().is_some_and(|now| now.epoch == epoch && now.leader == leader) {
+    if state.follower().is_some_and(|current| current.epoch == epoch && current.leader == leader) {
         return;
     }
     let role = Role::Follower(Follower { leader, epoch, matched: false, leader_watermark: None });
@@ -80,20 +80,20 @@ pub(super) fn on_response(
 ) {
     let log = state.log;
     let Role::Follower(follower) = &mut state.role else { return };
-    let old = follower.epoch != leader_epoch && !Mutant::AnswerOfOldEpochTaken.is_active();
-    let elsewhere = fetch_offset != log.end && !Mutant::AnswerFromElsewhereTaken.is_active();
-    if old || elsewhere {
+    let is_other_epoch = follower.epoch != leader_epoch && !Mutant::AnswerOfOldEpochTaken.is_active();
+    let is_other_offset = fetch_offset != log.end && !Mutant::AnswerFromElsewhereTaken.is_active();
+    if is_other_epoch || is_other_offset {
         return;
     }
     // A matched log stays a prefix of the leader's for the whole epoch. A response that says
     // otherwise is about another position, and must truncate nothing.
-    let parts = match reply {
+    let claims_divergence = match reply {
         FetchReply::Records { .. } => false,
         // A restart at the end of a log that the leader has deleted whole loses nothing.
         FetchReply::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
         FetchReply::OutOfRange { end, .. } => log.end > end,
     };
-    if parts && follower.matched && !Mutant::MatchedLogTruncated.is_active() {
+    if claims_divergence && follower.matched && !Mutant::MatchedLogTruncated.is_active() {
         return;
     }
     match reply {
@@ -111,9 +111,9 @@ pub(super) fn on_response(
             follower.matched = false;
             // The logs agree up to the end of their largest common epoch, in whichever log has less
             // of it (KIP-279). A follower without epochs takes the leader's offset.
-            let blind = local.1 == Offset::NONE || Mutant::TruncateToLeaderEndAlone.is_active();
-            let own = if blind { log.end } else { local.1 };
-            let to = end.min(own).min(log.end);
+            let has_no_epochs = local.1 == Offset::NONE || Mutant::TruncateToLeaderEndAlone.is_active();
+            let local_end = if has_no_epochs { log.end } else { local.1 };
+            let to = end.min(local_end).min(log.end);
             effects.push(if to > log_start {
                 Effect::Truncate { to, unclean: to < state.high_watermark }
             } else {
@@ -148,8 +148,8 @@ pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effec
     let before = state.high_watermark;
     state.high_watermark = before.min(log.end).max(log.start);
     match state.high_watermark {
-        now if now > before => effects.push(Effect::AdvanceHighWatermark(now)),
-        now if now < before => effects.push(Effect::LowerHighWatermark(now)),
+        current if current > before => effects.push(Effect::AdvanceHighWatermark(current)),
+        current if current < before => effects.push(Effect::LowerHighWatermark(current)),
         _ => {}
     }
     if let Role::Follower(follower) = &mut state.role {

@@ -57,7 +57,7 @@ pub enum Input {
     Fetched {
         /// The follower that fetched.
         follower: NodeId,
-        /// The leader epoch that it believes in.
+        /// The leader epoch that the follower knows.
         leader_epoch: LeaderEpoch,
         /// The follower's broker epoch.
         broker_epoch: BrokerEpoch,
@@ -86,7 +86,7 @@ pub enum Input {
     Reported {
         /// The follower that reports.
         follower: NodeId,
-        /// The leader epoch that it believes in.
+        /// The leader epoch that the follower knows.
         leader_epoch: LeaderEpoch,
         /// The follower's broker epoch.
         broker_epoch: BrokerEpoch,

@@ -4,13 +4,13 @@
 //! known commits wait for the members of both sets, because a leader may be elected from either.
 
 use super::catch_up::CatchUp;
-use super::{Counting, Effect, Leader, Role, State, retained, watermark};
+use super::{CommitRule, Effect, Leader, Role, State, retained, watermark};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
 
-/// The ISR as decided, and at most one open proposal.
+/// The ISR that the controller has decided, and at most one open proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Isr {
     pub(super) decided: BTreeSet<NodeId>,
@@ -98,15 +98,15 @@ impl Isr {
 /// predecessor committed.
 pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mut Vec<Effect>) {
     let high_watermark = state.high_watermark;
-    let counting = state.counting();
+    let commit_rule = state.commit_rule();
     let Role::Leader(leader) = &mut state.role else { return };
     if leader.isr.decided.contains(&follower) || !leader.may_propose() {
         return;
     }
-    if leader.has_reached(follower, high_watermark, counting) {
-        let mut wanted = leader.isr.decided.clone();
-        wanted.insert(follower);
-        propose(leader, wanted, high_watermark, effects);
+    if leader.has_reached(follower, high_watermark, commit_rule) {
+        let mut new_isr = leader.isr.decided.clone();
+        new_isr.insert(follower);
+        propose(leader, new_isr, high_watermark, effects);
     }
 }
 
@@ -115,16 +115,16 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
 pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
-    let counting = state.counting();
+    let commit_rule = state.commit_rule();
     let Role::Leader(leader) = &mut state.role else { return };
     if !leader.may_propose() {
         return;
     }
-    let stay = leader.isr.decided.iter().copied();
-    let join = leader.waiting(log_end, high_watermark, counting);
-    let wanted =
-        stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
-    propose_changes(leader, wanted, high_watermark, effects);
+    let staying = leader.isr.decided.iter().copied();
+    let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
+    let new_isr =
+        staying.chain(joining).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
+    propose_changes(leader, new_isr, high_watermark, effects);
 }
 
 /// Proposes an ISR and an ELR without a member that fetches from below the high watermark, as after
@@ -134,13 +134,13 @@ pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut V
     let high_watermark = state.high_watermark;
     let Role::Leader(leader) = &mut state.role else { return };
     if leader.may_propose() && leader.has_lost(follower, high_watermark) {
-        let mut wanted = leader.isr.decided.clone();
-        wanted.remove(&follower);
-        propose(leader, wanted, high_watermark, effects);
+        let mut new_isr = leader.isr.decided.clone();
+        new_isr.remove(&follower);
+        propose(leader, new_isr, high_watermark, effects);
     }
 }
 
-/// Time passes: proposes an ISR without the followers that have not caught up for too long, and
+/// Handles a tick: proposes an ISR without the followers that have not caught up for too long, and
 /// with those that have.
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_catch_ups(state, effects);
@@ -148,10 +148,10 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     let keeps_followers = state.keeps_followers;
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
-    let counting = state.counting();
+    let commit_rule = state.commit_rule();
     let Role::Leader(leader) = &mut state.role else { return };
     for progress in leader.followers.values_mut() {
-        progress.check_flush(now_ms, lag_ms_max, counting);
+        progress.check_flush(now_ms, lag_ms_max, commit_rule);
         // A follower that has everything does not fetch anew while nothing is written. It was
         // caught up until now, so the first record after a long silence does not make it late.
         if progress.end == Some(log_end) {
@@ -162,7 +162,7 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     if !leader.may_propose() {
         return;
     }
-    let late = |node: &NodeId| {
+    let is_lagging = |node: &NodeId| {
         leader.followers.get(node).is_some_and(|progress| {
             let behind = !keeps_followers
                 && progress.end != Some(log_end)
@@ -170,20 +170,20 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
             (behind && !Mutant::LaggardKept.is_active()) || progress.flush_overdue
         })
     };
-    let stay = leader.isr.decided.iter().copied().filter(|node| !late(node));
-    let join = leader.waiting(log_end, high_watermark, counting);
-    let wanted =
-        stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
-    propose_changes(leader, wanted, high_watermark, effects);
+    let staying = leader.isr.decided.iter().copied().filter(|node| !is_lagging(node));
+    let joining = leader.idle_joiners(log_end, high_watermark, commit_rule);
+    let new_isr =
+        staying.chain(joining).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
+    propose_changes(leader, new_isr, high_watermark, effects);
 }
 
 fn tick_catch_ups(state: &mut State, effects: &mut Vec<Effect>) {
-    let counting = state.counting();
+    let commit_rule = state.commit_rule();
     let Role::Leader(leader) = &mut state.role else { return };
     let mut has_waited = false;
     for (node, progress) in &mut leader.followers {
         has_waited |= progress.catch_up.is_awaited();
-        let reached = counting.reached(progress.end, progress.flushed);
+        let reached = commit_rule.reached(progress.end, progress.flushed);
         if leader.isr.decided.contains(node) || progress.broker_epoch.is_none() {
             progress.catch_up = CatchUp::default();
         } else {
@@ -208,7 +208,7 @@ pub(super) fn refused(
         watermark::advance(state, effects);
         if !was_release {
             // A stopping follower keeps asking to join, which must not delay its release.
-            retained::review(state, None, effects);
+            retained::release_if_blocking(state, None, effects);
         }
     }
 }
@@ -229,21 +229,21 @@ impl Leader {
     /// The followers that could join but will not fetch again, because they have the whole log.
     /// Reaching the high watermark is not enough here: such a follower may have stopped fetching,
     /// and just have been removed for it.
-    fn waiting(&self, log_end: Offset, high_watermark: Offset, counting: Counting) -> Vec<NodeId> {
+    fn idle_joiners(&self, log_end: Offset, high_watermark: Offset, commit_rule: CommitRule) -> Vec<NodeId> {
         let outside = self.followers.iter().filter(|(node, _)| !self.isr.decided.contains(node));
         outside
             .filter(|(_, progress)| {
                 progress.end == Some(log_end) || Mutant::JoinWithoutFetch.is_active()
             })
             .map(|(node, _)| *node)
-            .filter(|node| self.has_reached(*node, high_watermark, counting))
+            .filter(|node| self.has_reached(*node, high_watermark, commit_rule))
             .collect()
     }
 
     /// Whether a follower outside of the ISR has all that a member must have.
-    fn has_reached(&self, follower: NodeId, high_watermark: Offset, counting: Counting) -> bool {
+    fn has_reached(&self, follower: NodeId, high_watermark: Offset, commit_rule: CommitRule) -> bool {
         let Some(progress) = self.followers.get(&follower) else { return false };
-        let reached = counting.reached(progress.end, progress.flushed);
+        let reached = commit_rule.reached(progress.end, progress.flushed);
         let reached = reached.or(Mutant::JoinWithoutFetch.is_active().then_some(high_watermark));
         let far_enough = reached.is_some_and(|end| {
             (end >= high_watermark || Mutant::JoinBelowHighWatermark.is_active())
@@ -253,53 +253,54 @@ impl Leader {
     }
 }
 
-/// Proposes `wanted` if it differs from the ISR, or if an ELR member has lost records.
+/// Proposes `new_isr` if it differs from the ISR, or if an ELR member has lost records.
 fn propose_changes(
     leader: &mut super::Leader,
-    wanted: BTreeSet<NodeId>,
+    new_isr: BTreeSet<NodeId>,
     high_watermark: Offset,
     effects: &mut Vec<Effect>,
 ) {
     let lost = leader.isr.elr.iter().any(|node| leader.has_lost(*node, high_watermark));
-    if lost || wanted != leader.isr.decided {
-        propose(leader, wanted, high_watermark, effects);
+    if lost || new_isr != leader.isr.decided {
+        propose(leader, new_isr, high_watermark, effects);
     }
 }
 
 fn propose(
     leader: &mut super::Leader,
-    wanted: BTreeSet<NodeId>,
+    new_isr: BTreeSet<NodeId>,
     high_watermark: Offset,
     effects: &mut Vec<Effect>,
 ) {
-    let others = leader.followers.keys().copied().filter(|node| !wanted.contains(node));
+    let others = leader.followers.keys().copied().filter(|node| !new_isr.contains(node));
     let lost = others.filter(|node| leader.has_lost(*node, high_watermark)).collect();
-    send(leader, wanted, lost, effects);
+    send(leader, new_isr, lost, effects);
 }
 
 /// Proposes the same ISR without an ELR.
 pub(super) fn propose_release(leader: &mut Leader, effects: &mut Vec<Effect>) {
-    let wanted = leader.isr.decided.clone();
+    let new_isr = leader.isr.decided.clone();
     let released = leader.isr.elr.iter().copied().collect();
-    send(leader, wanted, released, effects);
+    send(leader, new_isr, released, effects);
 }
 
+/// Emits the proposal, and records it as pending.
 fn send(
     leader: &mut Leader,
-    wanted: BTreeSet<NodeId>,
+    new_isr: BTreeSet<NodeId>,
     lost: Vec<NodeId>,
     effects: &mut Vec<Effect>,
 ) {
-    let registration = |node: &NodeId| leader.followers.get(node).and_then(|p| p.broker_epoch);
-    let isr = wanted.iter().map(|node| (*node, registration(node))).collect();
+    let registration = |node: &NodeId| leader.followers.get(node).and_then(|progress| progress.broker_epoch);
+    let isr = new_isr.iter().map(|node| (*node, registration(node))).collect();
     effects.push(Effect::ProposeIsr(IsrProposal {
         leader_epoch: leader.epoch,
         partition_epoch: leader.isr.partition_epoch,
         isr,
         lost,
     }));
-    for (_, progress) in leader.followers.iter_mut().filter(|(node, _)| wanted.contains(node)) {
+    for (_, progress) in leader.followers.iter_mut().filter(|(node, _)| new_isr.contains(node)) {
         progress.catch_up.end_wait();
     }
-    leader.isr.proposed = Some(wanted);
+    leader.isr.proposed = Some(new_isr);
 }

@@ -5,7 +5,7 @@
 
 use super::catch_up::CatchUp;
 use super::isr::Isr;
-use super::{Counting, Effect, LogView, Role, State, isr, watermark};
+use super::{CommitRule, Effect, LogView, Role, State, isr, watermark};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
@@ -42,7 +42,7 @@ pub struct Progress {
     fell_back: bool,
     /// The first tick that saw unflushed records since `flushed` last changed.
     unflushed_since_ms: Option<i64>,
-    /// Whether that is longer ago than the lag limit.
+    /// Whether that tick is longer ago than the lag limit.
     pub(super) flush_overdue: bool,
     pub(super) catch_up: CatchUp,
 }
@@ -92,7 +92,7 @@ impl Leader {
     /// nor a pending proposal, nor the ELR. No commit depends on what it has above that offset.
     /// `None` for any other follower, or if the offset is unknown.
     #[must_use]
-    pub fn spares_above(&self, follower: NodeId) -> Option<Offset> {
+    pub fn unneeded_above(&self, follower: NodeId) -> Option<Offset> {
         let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
         if counts { None } else { self.followers.get(&follower)?.end }
     }
@@ -144,8 +144,8 @@ impl Progress {
     }
 
     /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
-    pub(super) fn check_flush(&mut self, now_ms: i64, lag_ms_max: i64, counting: Counting) {
-        let awaited = self.flushed < self.end && counting.awaits(self.flushed);
+    pub(super) fn check_flush(&mut self, now_ms: i64, lag_ms_max: i64, commit_rule: CommitRule) {
+        let awaited = self.flushed < self.end && commit_rule.awaits(self.flushed);
         let since_ms = self.unflushed_since_ms.unwrap_or(now_ms);
         self.unflushed_since_ms = awaited.then_some(since_ms);
         self.flush_overdue = awaited
@@ -158,8 +158,8 @@ impl Progress {
     fn note(&mut self, report: Report, log: LogView) {
         if report.end >= log.end {
             self.caught_up_ms = self.caught_up_ms.max(report.now_ms);
-        } else if let Some((end_then, at_ms)) = self.last_fetch
-            && report.end >= end_then
+        } else if let Some((earlier_end, at_ms)) = self.last_fetch
+            && report.end >= earlier_end
         {
             self.caught_up_ms = self.caught_up_ms.max(at_ms);
         }
@@ -170,7 +170,7 @@ impl Progress {
         if report.fetch {
             // The earlier end is kept, because a pipelined follower reaches it several fetches
             // later.
-            let unreached = self.last_fetch.filter(|(end_then, _)| report.end < *end_then);
+            let unreached = self.last_fetch.filter(|(earlier_end, _)| report.end < *earlier_end);
             self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
             let is_truncated = self.end > Some(report.end);
             self.fell_back = is_truncated || (self.fell_back && self.end == Some(report.end));
@@ -183,7 +183,7 @@ impl Progress {
     }
 }
 
-/// The metadata says that this node leads.
+/// Makes this replica the leader, or updates its replicas and ISR within the same epoch.
 pub(super) fn lead(
     state: &mut State,
     epoch: LeaderEpoch,
@@ -202,7 +202,7 @@ pub(super) fn lead(
         if isr.partition_epoch < leader.isr.partition_epoch {
             return;
         }
-        let kept = |node: &NodeId, broker_epoch: Option<BrokerEpoch>| {
+        let kept_progress = |node: &NodeId, broker_epoch: Option<BrokerEpoch>| {
             let progress = leader.followers.get(node).copied()?;
             // A follower with a new broker epoch may have lost its log. Other progress must be
             // kept, because a follower that has everything does not report it again. A replica that
@@ -214,12 +214,12 @@ pub(super) fn lead(
         let followers: BTreeMap<_, _> = others
             .map(|(node, broker_epoch)| {
                 let unknown = || Progress::unknown(*broker_epoch, now_ms);
-                (*node, kept(node, *broker_epoch).unwrap_or_else(unknown))
+                (*node, kept_progress(node, *broker_epoch).unwrap_or_else(unknown))
             })
             .collect_tree();
         // The controller refuses to add a stopping follower, but may accept it after its restart.
-        let was_registered = |(node, now): (&NodeId, &Progress)| {
-            leader.followers.get(node).is_some_and(|was| was.broker_epoch == now.broker_epoch)
+        let was_registered = |(node, updated): (&NodeId, &Progress)| {
+            leader.followers.get(node).is_some_and(|previous| previous.broker_epoch == updated.broker_epoch)
         };
         leader.isr.refused &= followers.iter().all(was_registered);
         leader.followers = followers;
@@ -252,7 +252,7 @@ pub(super) fn lead(
     }
 }
 
-/// A follower fetched or reported a flush.
+/// Applies a follower's fetch or flush report, and advances the high watermark.
 pub(super) fn on_follower_report(
     state: &mut State,
     follower: NodeId,
@@ -287,8 +287,8 @@ pub(super) fn count(
     }
     // A flush report may predate the follower's truncation of divergent records. Only a fetch in
     // this epoch shows that the truncation is done.
-    let early = !report.fetch && !progress.accepts_reports();
-    if early && !Mutant::ReportBeforeFetchCounted.is_active() {
+    let is_premature = !report.fetch && !progress.accepts_reports();
+    if is_premature && !Mutant::ReportBeforeFetchCounted.is_active() {
         return false;
     }
     progress.note(report, log);

@@ -22,12 +22,12 @@ impl Markers {
 
 /// Decides whether a replica's appended or flushed offset counts, given the current markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Counting {
+pub(crate) struct CommitRule {
     pub(super) is_cached: bool,
     pub(super) markers: Markers,
 }
 
-impl Counting {
+impl CommitRule {
     /// Whether this node has to flush its log, which is on disk up to `flushed`.
     pub(crate) fn needs_flush(self, flushed: Offset) -> bool {
         !self.is_cached || (flushed < self.markers.end && !Mutant::MarkersCached.is_active())

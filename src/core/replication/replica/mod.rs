@@ -73,7 +73,7 @@ pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, HandoverState, WriteAdmission};
 pub use watermark::unrecorded;
 
-use markers::{Counting, Markers};
+use markers::{CommitRule, Markers};
 use purlin_base::types::invariant::{Invariant, ensure};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
@@ -112,7 +112,7 @@ pub struct LogView {
 pub enum Role {
     /// No metadata has arrived yet, the partition has no leader, or this node is no replica.
     Idle {
-        /// The newest leader epoch heard of.
+        /// The newest leader epoch that this replica knows.
         epoch: LeaderEpoch,
     },
     /// This node leads.
@@ -197,7 +197,7 @@ impl State {
         }
     }
 
-    /// The newest leader epoch heard of.
+    /// The newest leader epoch that this replica knows.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         match &self.role {
@@ -247,13 +247,13 @@ impl State {
         self.markers = Markers { from, end };
     }
 
-    pub(crate) fn counting(&self) -> Counting {
-        Counting { is_cached: self.settings.write_caching, markers: self.markers }
+    pub(crate) fn commit_rule(&self) -> CommitRule {
+        CommitRule { is_cached: self.settings.write_caching, markers: self.markers }
     }
 
     /// Whether the local log has unflushed records that a commit needs on disk.
     pub(crate) fn needs_flush(&self) -> bool {
-        self.log.flushed < self.log.end && self.counting().needs_flush(self.log.flushed)
+        self.log.flushed < self.log.end && self.commit_rule().needs_flush(self.log.flushed)
     }
 
     /// The high watermark that this leader will show once the metadata has recorded it.
@@ -316,7 +316,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms } => {
             let isr = isr::Isr::decided(isr, elr, partition_epoch);
             leader::lead(state, epoch, &replicas, isr, now_ms, effects);
-            retained::review(state, None, effects);
+            retained::release_if_blocking(state, None, effects);
         }
         Input::Follow { leader, epoch } => follower::follow(state, leader, epoch, effects),
         Input::BecomeIdle { epoch } => {
@@ -326,12 +326,12 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         }
         Input::Appended { end } => {
             state.log.end = state.log.end.max(end);
-            if state.counting().needs_flush(state.log.flushed) {
+            if state.commit_rule().needs_flush(state.log.flushed) {
                 effects.push(Effect::RequestFlush);
             }
             watermark::advance(state, effects);
             watermark::follow(state, effects);
-            retained::review(state, None, effects);
+            retained::release_if_blocking(state, None, effects);
         }
         Input::Flushed { upto } => {
             let before = state.log.flushed;
@@ -356,7 +356,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::Truncated(log) => follower::truncated(state, log, effects),
         Input::IsrRefused { partition_epoch } => isr::refused(state, partition_epoch, effects),
         Input::Tick { now_ms } => {
-            retained::review(state, Some(now_ms), effects);
+            retained::release_if_blocking(state, Some(now_ms), effects);
             isr::tick(state, now_ms, effects);
         }
         Input::Configured(settings) => {

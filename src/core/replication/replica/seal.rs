@@ -38,14 +38,14 @@ pub enum WriteAdmission {
     CommitFirst,
 }
 
-/// Whether a successor has come as far as was asked.
+/// Whether a successor has reached the offset that a handover requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Drain {
-    /// It has, or that leadership is over.
+    /// The successor has reached it, or that leadership is over.
     Done,
-    /// It may still get there.
+    /// The successor may still reach it.
     Pending,
-    /// It is not close.
+    /// The successor lags too far to take over.
     Behind,
 }
 
@@ -56,12 +56,13 @@ pub type Acknowledged = (LeaderEpoch, Offset);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct HandoverState {
     /// The log end that a successor must reach to count as close.
-    target: Option<Position>,
-    seal: Option<Position>,
-    collection: Option<Collection>,
-    closure: Option<Closure>,
+    target: Option<LogEndMark>,
+    seal: Option<LogEndMark>,
+    shutdown_seal: Option<ShutdownSeal>,
+    write_block: Option<WriteBlock>,
     acknowledged: Option<Acknowledged>,
-    /// What was acknowledged when a planned change began. To truncate below it is a loss.
+    /// The records that were acknowledged when a planned change began. To truncate below it is a
+    /// loss.
     promised: Option<Acknowledged>,
     /// How far the furthest follower had come when a stopping leader last looked.
     handed_over: Option<Offset>,
@@ -73,7 +74,7 @@ pub struct HandoverState {
 
 /// The log end of a leadership at some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Position {
+struct LogEndMark {
     epoch: LeaderEpoch,
     end: Offset,
     at_ms: i64,
@@ -82,16 +83,16 @@ struct Position {
 /// The seal for replicas that copy the last records before they stop. No change of leader depends
 /// on it, so it ends once they are all back in sync.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Collection {
-    seal: Position,
+struct ShutdownSeal {
+    seal: LogEndMark,
     /// The broker epoch in which each of those replicas stopped.
-    collectors: BTreeMap<NodeId, BrokerEpoch>,
+    stopping_replicas: BTreeMap<NodeId, BrokerEpoch>,
 }
 
-impl Collection {
+impl ShutdownSeal {
     fn is_over(&self, state: &State) -> bool {
         state.leader().is_some_and(|leader| {
-            self.collectors.iter().all(|(node, stopped)| {
+            self.stopping_replicas.iter().all(|(node, stopped)| {
                 let registered = leader.progress(*node).and_then(|progress| progress.broker_epoch);
                 registered > Some(*stopped) && leader.isr().contains(node)
             })
@@ -101,7 +102,7 @@ impl Collection {
 
 /// Refuses writes while the log is uploaded ahead of its topic's deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Closure {
+struct WriteBlock {
     epoch: LeaderEpoch,
     end: Offset,
     until_ms: i64,
@@ -112,10 +113,10 @@ impl HandoverState {
     pub(crate) fn close(&mut self, state: &State, now_ms: i64, span_ms: u32) -> Offset {
         let epoch = state.leader_epoch();
         let until_ms = now_ms + i64::from(span_ms);
-        self.closure.take_if(|closure| closure.epoch != epoch || closure.until_ms <= now_ms);
-        let closure = self.closure.get_or_insert(Closure { epoch, end: state.log.end, until_ms });
-        closure.until_ms = closure.until_ms.max(until_ms);
-        closure.end
+        self.write_block.take_if(|write_block| write_block.epoch != epoch || write_block.until_ms <= now_ms);
+        let write_block = self.write_block.get_or_insert(WriteBlock { epoch, end: state.log.end, until_ms });
+        write_block.until_ms = write_block.until_ms.max(until_ms);
+        write_block.end
     }
 
     /// Checks whether `successor` is close enough for a seal. Writes go on.
@@ -131,12 +132,12 @@ impl HandoverState {
             if !lacks(state.log.end) {
                 return Drain::Done;
             }
-            let is_old = |target: &Position| now_ms - target.at_ms > CLOSE_MS;
+            let is_old = |target: &LogEndMark| now_ms - target.at_ms > CLOSE_MS;
             // A target that was reached late says nothing about the records since.
             self.target
                 .take_if(|target| target.epoch != epoch || (is_old(target) && !lacks(target.end)));
             let target =
-                self.target.get_or_insert(Position { epoch, end: state.log.end, at_ms: now_ms });
+                self.target.get_or_insert(LogEndMark { epoch, end: state.log.end, at_ms: now_ms });
             match (lacks(target.end), is_old(target)) {
                 (false, _) => Drain::Done,
                 (true, false) => Drain::Pending,
@@ -159,33 +160,33 @@ impl HandoverState {
         })
     }
 
-    /// As [`Self::drain_to`], for a `collector`: a replica, with its broker epoch, that copies the
+    /// As [`Self::drain_to`], for a replica, given with its broker epoch, that copies the
     /// last records before it stops.
     pub fn collect(
         &mut self,
         state: &State,
         epoch: LeaderEpoch,
-        collector: (NodeId, BrokerEpoch),
+        stopping_replica: (NodeId, BrokerEpoch),
         now_ms: i64,
     ) -> Drain {
-        let (node, registration) = collector;
+        let (node, registration) = stopping_replica;
         with_leader(state, epoch, |leader| {
-            let known = self.collection.take().filter(|known| known.seal.epoch == epoch);
-            let is_retry = |known: &&Collection| {
-                known.collectors.get(&node) >= Some(&registration)
-                    && now_ms - known.seal.at_ms < RETRY_MS
+            let previous = self.shutdown_seal.take().filter(|previous| previous.seal.epoch == epoch);
+            let is_retry = |previous: &&ShutdownSeal| {
+                previous.stopping_replicas.get(&node) >= Some(&registration)
+                    && now_ms - previous.seal.at_ms < RETRY_MS
             };
             // No other leader would take the writes of a pause while this one can commit without
-            // the collector, so the seal begins after that.
+            // the stopping replica, so the seal begins after that.
             let can_commit = state.has_enough_replicas() && !leader.waits_for(node);
             let at_ms = if can_commit { now_ms - PAUSE_MS } else { now_ms };
-            let new = Position { epoch, end: state.log.end, at_ms };
-            let seal = known.as_ref().filter(is_retry).map_or(new, |known| known.seal);
-            let current = known.filter(|known| now_ms - known.seal.at_ms < SEAL_MS);
-            let mut collectors = current.map(|known| known.collectors).unwrap_or_default();
-            let stopped = collectors.entry(node).or_insert(registration);
+            let new = LogEndMark { epoch, end: state.log.end, at_ms };
+            let seal = previous.as_ref().filter(is_retry).map_or(new, |previous| previous.seal);
+            let current = previous.filter(|previous| now_ms - previous.seal.at_ms < SEAL_MS);
+            let mut stopping_replicas = current.map(|previous| previous.stopping_replicas).unwrap_or_default();
+            let stopped = stopping_replicas.entry(node).or_insert(registration);
             *stopped = registration.max(*stopped);
-            self.collection = Some(Collection { seal, collectors });
+            self.shutdown_seal = Some(ShutdownSeal { seal, stopping_replicas });
             self.promised = self.promised.max(self.acknowledged);
             reaches(state, leader, node, seal.end)
         })
@@ -203,9 +204,9 @@ impl HandoverState {
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // An eligible replica may lead next. One that has left this leader in the minority may
             // still be copying its last records, and its clean stop will vouch for them.
-            let is_collected = self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
+            let may_still_copy = self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
-            let has_tail = (is_collected || must_rejoin) && state.high_watermark < end;
+            let has_tail = (may_still_copy || must_rejoin) && state.high_watermark < end;
             let eligible = leader.followers().filter(|(node, progress)| {
                 has_tail && leader.isr.elr.contains(node) && progress.broker_epoch.is_some()
             });
@@ -247,13 +248,13 @@ impl HandoverState {
     }
 
     /// Decides how a write is treated now. Every write calls this, so it reads the clock only under
-    /// a seal or closure.
+    /// a seal or a write block.
     pub fn write_admission(&self, state: &State, now_ms: impl Fn() -> i64) -> WriteAdmission {
-        if self.closure.is_some_and(|closure| now_ms() < closure.until_ms) {
+        if self.write_block.is_some_and(|write_block| now_ms() < write_block.until_ms) {
             return WriteAdmission::Paused;
         }
-        let collection = self.collection.as_ref().filter(|collection| !collection.is_over(state));
-        let seals = self.seal.into_iter().chain(collection.map(|collection| collection.seal));
+        let shutdown_seal = self.shutdown_seal.as_ref().filter(|shutdown_seal| !shutdown_seal.is_over(state));
+        let seals = self.seal.into_iter().chain(shutdown_seal.map(|shutdown_seal| shutdown_seal.seal));
         let seal =
             seals.filter(|seal| seal.epoch == state.leader_epoch()).max_by_key(|seal| seal.at_ms);
         match seal.map(|seal| now_ms() - seal.at_ms) {
@@ -272,8 +273,8 @@ impl HandoverState {
 
     /// The sealed leader epoch, which may be over already, and the milliseconds left of its pause.
     pub(crate) fn pause(&self, now_ms: i64) -> Option<(LeaderEpoch, u64)> {
-        let collected = self.collection.as_ref().map(|collection| collection.seal);
-        let seal = self.seal.into_iter().chain(collected).max_by_key(|seal| seal.at_ms)?;
+        let for_shutdown = self.shutdown_seal.as_ref().map(|shutdown_seal| shutdown_seal.seal);
+        let seal = self.seal.into_iter().chain(for_shutdown).max_by_key(|seal| seal.at_ms)?;
         Some((seal.epoch, u64::try_from(seal.at_ms + PAUSE_MS - now_ms).ok()?))
     }
 
@@ -281,10 +282,10 @@ impl HandoverState {
     fn seal(&mut self, state: &State, now_ms: i64) -> Offset {
         let epoch = state.leader_epoch();
         // A stopping leader has acknowledged only committed records since its seal.
-        let is_old = |seal: &Position| !self.is_stopping && now_ms - seal.at_ms >= RETRY_MS;
+        let is_old = |seal: &LogEndMark| !self.is_stopping && now_ms - seal.at_ms >= RETRY_MS;
         self.seal.take_if(|seal| seal.epoch != epoch || is_old(seal));
         self.promised = self.promised.max(self.acknowledged);
-        self.seal.get_or_insert(Position { epoch, end: state.log.end, at_ms: now_ms }).end
+        self.seal.get_or_insert(LogEndMark { epoch, end: state.log.end, at_ms: now_ms }).end
     }
 }
 

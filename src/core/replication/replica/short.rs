@@ -1,4 +1,4 @@
-//! The short path: a partition that is in sync takes one step at an append, and one at its commit.
+//! The fast path: a partition that is in sync takes one step at an append, and one at its commit.
 //!
 //! A leader's commit needs its own flush and an acknowledgement from each follower. A [`Tally`]
 //! holds all but the last of these events, and [`settle`] applies them in one step. A follower
@@ -11,7 +11,7 @@
 //!   [`super::step`].
 
 use super::leader::{self, Report};
-use super::markers::Counting;
+use super::markers::CommitRule;
 use super::{Effect, FetchClaim, Role, State, watermark};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
@@ -26,28 +26,29 @@ pub enum CommitInput {
     Fetched { claim: FetchClaim, flushed: Offset, now_ms: i64 },
 }
 
-/// What a tally has done with some news.
+/// What a tally has done with an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tallied {
+    /// The tally keeps the input until the next step.
     Held,
-    /// The news was not taken, as it may complete a commit. [`Tally::add`] it, and [`settle`].
+    /// The input was not taken, as it may complete a commit. [`Tally::add`] it, and [`settle`].
     Due,
-    /// The news was not taken, because it needs the general path.
+    /// The input was not taken, because it needs the slow path.
     Irregular,
 }
 
-/// How far each member of the ISR has come, including news that the state has yet to take.
+/// How far each member of the ISR has come, including inputs that the state has yet to take.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tally {
     epoch: LeaderEpoch,
     high_watermark: Offset,
-    counting: Counting,
-    own: Position,
+    commit_rule: CommitRule,
+    leader_position: LogOffsets,
     members: SmallVec<Member, 2>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Position {
+struct LogOffsets {
     end: Offset,
     flushed: Offset,
 }
@@ -56,8 +57,8 @@ struct Position {
 struct Member {
     node: NodeId,
     broker_epoch: BrokerEpoch,
-    position: Position,
-    /// When it fetched, if the state has yet to hear of that.
+    position: LogOffsets,
+    /// When it fetched, if that fetch has yet to be applied to the state.
     fetched_ms: Option<i64>,
 }
 
@@ -73,40 +74,40 @@ impl Tally {
             members.push(Member {
                 node,
                 broker_epoch: progress.broker_epoch.filter(|_| progress.accepts_reports())?,
-                position: Position { end, flushed: progress.flushed? },
+                position: LogOffsets { end, flushed: progress.flushed? },
                 fetched_ms: None,
             });
         }
         Some(Self {
             epoch: leader.epoch,
             high_watermark: state.high_watermark,
-            counting: state.counting(),
-            own: Position { end: state.log.end, flushed: state.log.flushed },
+            commit_rule: state.commit_rule(),
+            leader_position: LogOffsets { end: state.log.end, flushed: state.log.flushed },
             members,
         })
     }
 
-    /// Holds `news` if it can wait for the next step.
-    pub fn hold(&mut self, news: CommitInput) -> Tallied {
-        let Some((member_index, position)) = self.admit(news) else { return Tallied::Irregular };
-        let is_ahead = |at: Option<usize>, known: Position| {
-            let Position { end, flushed } = if at == member_index { position } else { known };
-            self.counting.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
+    /// Holds `input` if it can wait for the next step.
+    pub fn hold(&mut self, input: CommitInput) -> Tallied {
+        let Some((member_index, position)) = self.admit(input) else { return Tallied::Irregular };
+        let is_ahead = |at: Option<usize>, previous: LogOffsets| {
+            let LogOffsets { end, flushed } = if at == member_index { position } else { previous };
+            self.commit_rule.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
         };
         let mut members = self.members.iter().enumerate();
-        let commits = is_ahead(None, self.own)
+        let commits = is_ahead(None, self.leader_position)
             && members.all(|(at, member)| is_ahead(Some(at), member.position));
         if commits && !Mutant::TallyHoldsCommit.is_active() {
             return Tallied::Due;
         }
-        self.note(news, member_index, position);
+        self.note(input, member_index, position);
         Tallied::Held
     }
 
-    /// Takes `news` whether it can wait or not. Returns false if it is irregular.
-    pub fn add(&mut self, news: CommitInput) -> bool {
-        self.admit(news)
-            .map(|(member_index, position)| self.note(news, member_index, position))
+    /// Takes `input` whether it can wait or not. Returns false if it needs the slow path.
+    pub fn add(&mut self, input: CommitInput) -> bool {
+        self.admit(input)
+            .map(|(member_index, position)| self.note(input, member_index, position))
             .is_some()
     }
 
@@ -119,37 +120,37 @@ impl Tally {
     /// The leader's own flushed offset.
     #[must_use]
     pub fn flushed(&self) -> Offset {
-        self.own.flushed
+        self.leader_position.flushed
     }
 
-    /// The index of the member that `news` is about (`None` for the leader), and its new position.
-    /// Returns `None` if the news needs the general path.
-    fn admit(&self, news: CommitInput) -> Option<(Option<usize>, Position)> {
-        let (claim, flushed) = match news {
+    /// The index of the member that `input` is about (`None` for the leader), and its new position.
+    /// Returns `None` if the input needs the slow path.
+    fn admit(&self, input: CommitInput) -> Option<(Option<usize>, LogOffsets)> {
+        let (claim, flushed) = match input {
             CommitInput::Flushed(upto) => {
-                let flushed = self.own.flushed.max(upto).min(self.own.end);
-                return Some((None, Position { flushed, ..self.own }));
+                let flushed = self.leader_position.flushed.max(upto).min(self.leader_position.end);
+                return Some((None, LogOffsets { flushed, ..self.leader_position }));
             }
             CommitInput::Fetched { claim, flushed, .. } => (claim, flushed),
         };
         let member_index = self.members.iter().position(|member| member.node == claim.follower)?;
-        let known = self.members[member_index];
+        let previous = self.members[member_index];
         // Only this leader writes in its epoch, so a log that ends in it is a prefix of this one.
         let is_prefix = claim.leader_epoch == self.epoch && claim.last_epoch == self.epoch;
         let is_regular = (is_prefix || Mutant::TallyTakesOldEpoch.is_active())
-            && claim.broker_epoch == known.broker_epoch
-            && (known.position.end..=self.own.end).contains(&claim.end);
+            && claim.broker_epoch == previous.broker_epoch
+            && (previous.position.end..=self.leader_position.end).contains(&claim.end);
         let flushed = if Mutant::TallyCountsAppended.is_active() { claim.end } else { flushed };
-        let flushed = known.position.flushed.max(flushed.min(claim.end));
-        is_regular.then_some((Some(member_index), Position { end: claim.end, flushed }))
+        let flushed = previous.position.flushed.max(flushed.min(claim.end));
+        is_regular.then_some((Some(member_index), LogOffsets { end: claim.end, flushed }))
     }
 
-    fn note(&mut self, news: CommitInput, member_index: Option<usize>, position: Position) {
-        match (news, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
+    fn note(&mut self, input: CommitInput, member_index: Option<usize>, position: LogOffsets) {
+        match (input, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
             (CommitInput::Fetched { now_ms, .. }, Some(member)) => {
                 (member.position, member.fetched_ms) = (position, Some(now_ms));
             }
-            _ => self.own = position,
+            _ => self.leader_position = position,
         }
     }
 }
@@ -169,7 +170,7 @@ pub fn settle(
         for member in &mut tally.members {
             let Some(now_ms) = member.fetched_ms.take() else { continue };
             let broker_epoch = member.broker_epoch;
-            let Position { end, flushed } = member.position;
+            let LogOffsets { end, flushed } = member.position;
             let report = Report { broker_epoch, end, flushed, now_ms, fetch: true };
             leader::count(state, member.node, tally.epoch, report, effects);
         }
@@ -191,7 +192,7 @@ pub fn continues(
         && log_start <= state.log.start
 }
 
-/// What has become of a follower's log, with a response that [`continues`] it.
+/// The offsets of a follower's log after a response that [`continues`] it.
 #[derive(Debug, Clone, Copy)]
 pub struct Extension {
     pub end: Offset,

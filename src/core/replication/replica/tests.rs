@@ -497,8 +497,8 @@ fn scenario_31_a_failed_storage_gives_up_and_never_comes_back() {
     assert_eq!(script.watermark(), 0);
 }
 
-/// Or the leader never heard that this replica has everything on disk, and it stayed out of the ISR until
-/// the next write (seed 1007353922268 of `replicas`).
+/// Or the leader never heard that this replica has everything on disk, and it stayed out of the ISR
+/// until the next write (seed 1007353922268 of `replicas`).
 #[test]
 fn a_follower_reports_its_flush_also_when_all_was_deleted_meanwhile() {
     let mut script = Script::new(0);
@@ -665,8 +665,8 @@ fn a_handover_that_does_not_finish_stalls_no_writes() {
     );
 }
 
-/// A hundred records a tick, which `THREE` fetches `behind` records late. Returns the ticks after which a
-/// commit waited, and whether the follower was proposed.
+/// A hundred records a tick, which `THREE` fetches `behind` records late. Returns the ticks after
+/// which a commit waited, and whether the follower was proposed.
 fn catch_up(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
     let mut script = Script::new(100);
     script.lead(0, 0, &[ME, TWO, THREE], &[ME, TWO]);

@@ -63,43 +63,43 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     if !enough && !Mutant::MinIsrNotChecked.is_active() {
         return;
     }
-    let counting = state.counting();
+    let commit_rule = state.commit_rule();
     let log = state.log;
-    let own = counting.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
-    let least = if Mutant::AckBeforeFlush.is_active() { log.end } else { own };
+    let leader_offset = commit_rule.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
+    let lowest = if Mutant::AckBeforeFlush.is_active() { log.end } else { leader_offset };
     // The other members can only lower it, and there is nothing to withhold.
     let is_stuck =
-        |least: Offset| least <= state.high_watermark && state.barrier.unrecorded.is_empty();
-    if is_stuck(least) {
+        |lowest: Offset| lowest <= state.high_watermark && state.barrier.unrecorded.is_empty();
+    if is_stuck(lowest) {
         return;
     }
     let counts_appended = Mutant::FollowerCountedBeforeFlush.is_active();
     let joining = leader
         .followers()
         .filter(|(_, progress)| progress.catch_up.is_awaited() && progress.broker_epoch.is_some());
-    let lower = |least: Offset, node: NodeId| {
+    let lower = |lowest: Offset, node: NodeId| {
         if node == state.node {
-            return Some(least);
+            return Some(lowest);
         }
         let counted = leader.followers.get(&node).and_then(|progress| {
             if counts_appended {
                 progress.end
             } else {
-                counting.counted(progress.end, progress.flushed)
+                commit_rule.counted(progress.end, progress.flushed)
             }
         });
         if counted.is_none() && Mutant::UnreportedMemberCounted.is_active() {
-            return Some(least);
+            return Some(lowest);
         }
         // A member that has not reported in this epoch holds everything back.
-        Some(least.min(counted?)).filter(|least| !is_stuck(*least))
+        Some(lowest.min(counted?)).filter(|lowest| !is_stuck(*lowest))
     };
     let joining = joining.map(|(node, _)| node);
-    let least = leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(least, lower);
-    let Some(least) = least else { return };
+    let lowest = leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(lowest, lower);
+    let Some(lowest) = lowest else { return };
     // Unflushed records may be lost, whatever the metadata says.
-    let least = if counting.is_cached { least } else { state.barrier.limit(least) };
-    set(state, least, effects);
+    let lowest = if commit_rule.is_cached { lowest } else { state.barrier.limit(lowest) };
+    set(state, lowest, effects);
 }
 
 /// Moves a follower's high watermark to its leader's, but not beyond its own log end.

@@ -9,11 +9,11 @@ use purlin_base::types::Offset;
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The lowest lag so far; `None` before the first response.
-    lowest: Option<i64>,
+    lowest_lag: Option<i64>,
     lag: i64,
     /// The log end after the last response, and how far that response advanced it.
     end: Option<Offset>,
-    stride: i64,
+    last_advance: i64,
 }
 
 impl Backlog {
@@ -26,30 +26,30 @@ impl Backlog {
         high_watermark: Offset,
         bytes: usize,
     ) -> usize {
-        if self.end.is_some_and(|known| start < known) {
+        if self.end.is_some_and(|previous_end| start < previous_end) {
             // The log was truncated: that is a new backlog.
-            self.lowest = None;
+            self.lowest_lag = None;
         }
-        let before = self.lowest.unwrap_or_else(|| high_watermark.since(start).max(0));
+        let before = self.lowest_lag.unwrap_or_else(|| high_watermark.since(start).max(0));
         self.lag = high_watermark.since(end).max(0);
-        self.lowest = Some(before.min(self.lag));
-        (self.end, self.stride) = (Some(end), end.since(start));
-        let caught_up = (before - self.lag).min(self.stride);
+        self.lowest_lag = Some(before.min(self.lag));
+        (self.end, self.last_advance) = (Some(end), end.since(start));
+        let caught_up = (before - self.lag).min(self.last_advance);
         if caught_up <= 0 {
             return 0;
         }
-        let share = bytes as u128 * caught_up as u128 / self.stride as u128;
+        let share = bytes as u128 * caught_up as u128 / self.last_advance as u128;
         usize::try_from(share).unwrap_or(bytes)
     }
 
     /// Whether the next fetch is expected to bring no bytes that count.
-    pub(super) fn is_free(&self) -> bool {
-        self.lowest.is_none_or(|lowest| lowest == 0 || self.lag - lowest >= self.stride.max(1))
+    pub(super) fn is_unthrottled(&self) -> bool {
+        self.lowest_lag.is_none_or(|lowest_lag| lowest_lag == 0 || self.lag - lowest_lag >= self.last_advance.max(1))
     }
 
     /// Fetching was interrupted. If the follower had caught up, what it missed is a new backlog.
     pub(super) fn interrupt(&mut self) {
-        self.lowest.take_if(|lowest| *lowest == 0);
+        self.lowest_lag.take_if(|lowest_lag| *lowest_lag == 0);
     }
 }
 
@@ -66,11 +66,11 @@ mod tests {
     fn only_progress_on_the_backlog_is_charged() {
         let mut backlog = Backlog::default();
         assert_eq!(advance(&mut backlog, 0, 100, 1_000), 1_000);
-        assert!(!backlog.is_free());
+        assert!(!backlog.is_unthrottled());
         assert_eq!(advance(&mut backlog, 100, 200, 1_250), 0);
-        assert!(backlog.is_free(), "the leader is 150 further ahead than it was");
+        assert!(backlog.is_unthrottled(), "the leader is 150 further ahead than it was");
         assert_eq!(advance(&mut backlog, 200, 300, 1_250), 0);
-        assert!(!backlog.is_free());
+        assert!(!backlog.is_unthrottled());
         assert_eq!(advance(&mut backlog, 300, 400, 1_250), 500);
     }
 
@@ -79,7 +79,7 @@ mod tests {
         let mut backlog = Backlog::default();
         assert_eq!(advance(&mut backlog, 0, 100, 0), 0);
         assert_eq!(advance(&mut backlog, 100, 200, 900), 0);
-        assert!(backlog.is_free());
+        assert!(backlog.is_unthrottled());
         assert_eq!(advance(&mut backlog, 50, 150, 900), 1_000);
         assert_eq!(advance(&mut backlog, 150, 900, 900), 7_500);
         backlog.interrupt();

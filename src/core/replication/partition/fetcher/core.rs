@@ -5,14 +5,13 @@
 use super::Throttle;
 use super::backlog::Backlog;
 use super::flow::{Flow, is_regular_response};
-use super::pairing::Pairing;
+use super::pairing::FetchDelay;
 use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
-use crate::partition::key::Key;
 use crate::partition::position::FollowerStatus;
 use crate::partition::{Applied, FollowError, LeaderResponse, Partition, pipeline};
 use crate::replica::FlushReport;
 use bytes::Bytes;
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use purlin_rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportPartition, ReportResponse,
@@ -21,7 +20,7 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The most partitions that one fetch names. The rest go into the next fetch.
+/// The most partitions that one fetch lists. The rest go into the next fetch.
 const REPLICA_PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 /// Milliseconds that a follower backs off after the first refusal.
 pub(crate) const REPLICA_BACKOFF_MS_MIN: i64 = 10;
@@ -33,7 +32,7 @@ const REPLICA_DISK_FULL_RETRY_MS: i64 = 1_000;
 /// Milliseconds that a throttled follower waits before it checks the rate again.
 const THROTTLE_CHECK_MS: i64 = 1_000;
 
-/// What a fetcher is made with.
+/// The options of a fetcher.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// This node.
@@ -44,14 +43,14 @@ pub struct Options {
     pub leader: NodeId,
     /// The size limit of one response, in bytes.
     pub bytes_max: u32,
-    /// Milliseconds that the leader may wait for news.
+    /// Milliseconds that the leader may wait for changes.
     pub wait_ms_max: u32,
     /// How fast partitions that are behind may catch up, shared by all fetchers of the node.
     pub throttle: Arc<Mutex<Throttle>>,
 }
 
 impl Options {
-    /// The usual settings.
+    /// The default options.
     #[must_use]
     pub fn new(
         replica: NodeId,
@@ -76,17 +75,17 @@ pub struct Sent {
 
 /// One partition's state in the fetch session with the leader.
 #[derive(Debug)]
-struct Slot {
+struct PartitionFetchState {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
     /// The position that was last sent, if the partition is in the session.
     requested: Option<FetchPartition>,
-    /// The request that last named the partition. Responses to older ones are about another
+    /// The request that last listed the partition. Responses to older ones are about another
     /// position.
     requested_in: u64,
     flow: Flow,
     /// The partition is not fetched before this time.
-    rest_until_ms: i64,
+    backoff_until_ms: i64,
     backoff_ms: i64,
     /// Whether the leader has committed more than is here.
     behind: bool,
@@ -99,24 +98,24 @@ struct Slot {
 #[derive(Debug)]
 pub struct Core {
     options: Options,
-    slots: FxHashMap<Key, Slot>,
+    states: FxHashMap<PartitionId, PartitionFetchState>,
     /// Partitions that the next request has to look at, because something about them changed.
-    changed: BTreeSet<Key>,
+    changed: BTreeSet<PartitionId>,
     /// The partitions that are backing off, with the time at which each is fetched again.
-    resting: BTreeSet<(i64, Key)>,
+    backing_off: BTreeSet<(i64, PartitionId)>,
     /// Partitions that the session knows and that are not wanted any more.
-    forgotten: BTreeSet<Key>,
+    forgotten: BTreeSet<PartitionId>,
     session_id: i32,
     session_epoch: i32,
     /// The ids of the requests in flight, each with the `generation` in which it was sent.
-    open: BTreeMap<u64, u64>,
+    in_flight: BTreeMap<u64, u64>,
     /// Counts the sessions, so that a response from an older session is recognised.
     generation: u64,
     next_id: u64,
-    rest_until_ms: i64,
+    backoff_until_ms: i64,
     backoff_ms: i64,
-    reports: BTreeMap<Key, FlushReport>,
-    pairing: Pairing,
+    reports: BTreeMap<PartitionId, FlushReport>,
+    fetch_delay: FetchDelay,
 }
 
 impl Core {
@@ -127,19 +126,19 @@ impl Core {
     pub fn new(options: Options) -> Self {
         Self {
             options,
-            slots: FxHashMap::default(),
+            states: FxHashMap::default(),
             changed: BTreeSet::new(),
-            resting: BTreeSet::new(),
+            backing_off: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             session_id: 0,
             session_epoch: 0,
-            open: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             generation: 0,
             next_id: 0,
-            rest_until_ms: 0,
+            backoff_until_ms: 0,
             backoff_ms: 0,
             reports: BTreeMap::new(),
-            pairing: Pairing::default(),
+            fetch_delay: FetchDelay::default(),
         }
     }
 
@@ -149,44 +148,44 @@ impl Core {
     pub fn add(&mut self, partition: Arc<Partition>, leader_epoch: LeaderEpoch) {
         let key = key_of(&partition);
         // New metadata may end the cause of a back-off, such as this node being fenced.
-        (self.rest_until_ms, self.backoff_ms) = (0, 0);
-        if let Some(slot) = self.slots.get_mut(&key)
-            && slot.leader_epoch >= leader_epoch
-            && Arc::ptr_eq(&slot.partition, &partition)
+        (self.backoff_until_ms, self.backoff_ms) = (0, 0);
+        if let Some(state) = self.states.get_mut(&key)
+            && state.leader_epoch >= leader_epoch
+            && Arc::ptr_eq(&state.partition, &partition)
         {
-            if std::mem::take(&mut slot.backoff_ms) > 0 {
-                self.resting.remove(&(slot.rest_until_ms, key));
-                slot.rest_until_ms = i64::MIN;
+            if std::mem::take(&mut state.backoff_ms) > 0 {
+                self.backing_off.remove(&(state.backoff_until_ms, key));
+                state.backoff_until_ms = i64::MIN;
                 self.changed.insert(key);
             }
-            // Once the leader can spare a corrupt replica, its position drops and must be sent
-            // again.
-            let falls_back = |requested: &FetchPartition| {
+            // Once the leader no longer needs a corrupt replica, its position drops and must be
+            // sent again.
+            let has_moved_back = |requested: &FetchPartition| {
                 partition
                     .following()
                     .fetch_position()
                     .is_some_and(|position| position.end < requested.end)
             };
-            if slot.requested.as_ref().is_some_and(falls_back) {
+            if state.requested.as_ref().is_some_and(has_moved_back) {
                 self.changed.insert(key);
             }
             return;
         }
-        let requested = self.slots.get_mut(&key).and_then(|slot| slot.requested.take());
+        let requested = self.states.get_mut(&key).and_then(|state| state.requested.take());
         if requested.is_some() {
             // The session must not go on with what the old epoch asked for.
             self.forgotten.insert(key);
         }
         self.reports.remove(&key);
-        self.slots.insert(
+        self.states.insert(
             key,
-            Slot {
+            PartitionFetchState {
                 partition,
                 leader_epoch,
                 requested: None,
                 requested_in: 0,
                 flow: Flow::Requested,
-                rest_until_ms: i64::MIN,
+                backoff_until_ms: i64::MIN,
                 backoff_ms: 0,
                 behind: false,
                 backlog: Backlog::default(),
@@ -198,9 +197,9 @@ impl Core {
 
     /// Stops copying a partition. A response that is under way changes nothing any more.
     pub fn remove(&mut self, topic_id: TopicId, partition: PartitionIndex) {
-        let key = (topic_id, partition);
-        if let Some(slot) = self.slots.remove(&key)
-            && slot.requested.is_some()
+        let key = PartitionId::new(topic_id, partition);
+        if let Some(state) = self.states.remove(&key)
+            && state.requested.is_some()
         {
             self.forgotten.insert(key);
         }
@@ -211,13 +210,13 @@ impl Core {
     /// How many partitions are copied.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.slots.len()
+        self.states.len()
     }
 
     /// Whether this fetcher has no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.states.is_empty()
     }
 
     /// Adopts a new broker epoch, which voids everything that was sent with the old one.
@@ -231,44 +230,44 @@ impl Core {
     /// How many of the partitions are known to be behind what the leader has committed.
     #[must_use]
     pub fn behind_count(&self) -> usize {
-        self.slots.values().filter(|slot| slot.behind).count()
+        self.states.values().filter(|state| state.behind).count()
     }
 
     /// The partitions that are behind, and have just waited for the throttle.
-    pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = Key> {
+    pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = PartitionId> {
         // A partition that waits is looked at again within one check; the rest is slack for a
         // fetch.
         let since_ms = Some(now_ms - 3 * THROTTLE_CHECK_MS);
-        let slots = self.slots.iter();
-        slots
-            .filter(move |(_, slot)| slot.behind && slot.throttled_at_ms >= since_ms)
+        let states = self.states.iter();
+        states
+            .filter(move |(_, state)| state.behind && state.throttled_at_ms >= since_ms)
             .map(|(key, _)| *key)
     }
 
-    /// The next request, if one is due: the pipeline has capacity, or there is news that the
+    /// The next request, if one is due: the pipeline has capacity, or there are changes that the
     /// requests in flight do not carry.
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
         if !self.changed.is_empty() {
-            self.pairing.shorten_delay();
+            self.fetch_delay.shorten_delay();
         }
-        self.pairing.advance(now_ms);
-        if now_ms < self.rest_until_ms {
+        self.fetch_delay.advance(now_ms);
+        if now_ms < self.backoff_until_ms {
             return None;
         }
         // The back-off is over, so only the partitions' own deadlines need a wake-up now.
-        self.rest_until_ms = 0;
+        self.backoff_until_ms = 0;
         self.end_back_offs(now_ms);
-        let (has_capacity, may_report) = self.permissions();
+        let (has_capacity, may_report) = self.send_permissions();
         if !has_capacity && (!may_report || self.changed.is_empty()) {
             return None;
         }
         let partitions = self.changed_positions(now_ms);
         if partitions.is_empty()
-            && !(has_capacity && self.slots.values().any(|slot| slot.requested.is_some()))
+            && !(has_capacity && self.states.values().any(|state| state.requested.is_some()))
         {
             return None;
         }
-        self.pairing.sent();
+        self.fetch_delay.sent();
         if !self.has_session() {
             self.session_epoch = pipeline::FIRST_EPOCH;
         }
@@ -278,7 +277,7 @@ impl Core {
         self.session_epoch = session_epoch.checked_add(1).unwrap_or(1);
         let id = self.next_id;
         self.next_id += 1;
-        self.open.insert(id, self.generation);
+        self.in_flight.insert(id, self.generation);
         let request = FetchRequest {
             replica: self.options.replica,
             broker_epoch: self.options.broker_epoch,
@@ -292,22 +291,22 @@ impl Core {
         Some(Sent { id, request })
     }
 
-    /// When [`Self::next_request`] may have something although nothing else happens; `None` when
-    /// only a response or a new partition brings something.
+    /// When [`Self::next_request`] may return a request without any other event; `None` if only a
+    /// response or a new partition can cause one.
     #[must_use]
     pub fn wakes_at_ms(&self) -> Option<i64> {
-        if let Some(until_ms) = self.pairing.pending() {
+        if let Some(until_ms) = self.fetch_delay.delayed_until_ms() {
             return Some(until_ms);
         }
-        if self.open.is_empty() && self.rest_until_ms > 0 && !self.slots.is_empty() {
-            return Some(self.rest_until_ms);
+        if self.in_flight.is_empty() && self.backoff_until_ms > 0 && !self.states.is_empty() {
+            return Some(self.backoff_until_ms);
         }
-        self.resting.first().map(|(at_ms, _)| *at_ms)
+        self.backing_off.first().map(|(at_ms, _)| *at_ms)
     }
 
     /// Applies the response to request `id`.
     pub fn on_response(&mut self, now_ms: i64, id: u64, response: FetchResponse) {
-        let Some(generation) = self.open.remove(&id) else { return };
+        let Some(generation) = self.in_flight.remove(&id) else { return };
         if generation != self.generation {
             return;
         }
@@ -315,8 +314,8 @@ impl Core {
             purlin_base::debug!(leader = %self.options.leader, %error, "a fetch was refused");
             self.restart_session();
             // A lost session is restarted at once, but repeated losses must not cause a busy loop.
-            let gone = matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
-            if !gone || self.backoff_ms > 0 {
+            let is_session_lost = matches!(error, ReplicaError::SessionNotFound | ReplicaError::SessionEpoch);
+            if !is_session_lost || self.backoff_ms > 0 {
                 self.back_off_from_leader(now_ms);
             } else {
                 self.backoff_ms = REPLICA_BACKOFF_MS_MIN;
@@ -325,22 +324,23 @@ impl Core {
         }
         self.session_id = response.session_id;
         if self.session_id == 0 {
-            // The leader keeps no session: every request names everything.
+            // The leader keeps no session: every request lists everything.
             self.restart_session();
         }
         match response.into_partitions() {
             Ok(partitions) => {
                 self.backoff_ms = 0;
                 let bytes = partitions.iter().map(|partition| partition.1.len()).sum();
-                let mut awaited = self.pairing.awaited();
-                let is_small = Pairing::delays(bytes);
+                let mut awaited = self.fetch_delay.awaited();
+                let is_small = FetchDelay::delays(bytes);
                 for (partition, records) in partitions {
-                    let target = self.take(now_ms, id, &partition, records, is_small);
+                    let target = self.apply_partition_response(now_ms, id, &partition, records, is_small);
                     if let Some(end) = target {
-                        awaited.insert((partition.topic_id, partition.partition), end);
+                        let key = PartitionId::new(partition.topic_id, partition.partition);
+                        awaited.insert(key, end);
                     }
                 }
-                self.pairing.begin(now_ms, bytes, awaited);
+                self.fetch_delay.begin(now_ms, bytes, awaited);
             }
             Err(error) => {
                 purlin_base::warn!(leader = %self.options.leader, %error, "malformed fetch response");
@@ -352,7 +352,7 @@ impl Core {
 
     /// Handles a request that got no response. The leader may or may not have seen it.
     pub fn on_failure(&mut self, now_ms: i64, id: u64) {
-        if self.open.remove(&id) == Some(self.generation) {
+        if self.in_flight.remove(&id) == Some(self.generation) {
             self.restart_session();
             self.back_off_from_leader(now_ms);
         }
@@ -360,18 +360,18 @@ impl Core {
 
     /// Notes that a partition has flushed more, for the next [`Self::flush_report`].
     pub fn flushed(&mut self, topic_id: TopicId, partition: PartitionIndex, report: FlushReport) {
-        let key = (topic_id, partition);
-        self.pairing.flushed(key, report.flushed);
-        let Some(slot) = self.slots.get(&key) else { return };
-        if slot.leader_epoch != report.leader_epoch || report.leader != self.options.leader {
+        let key = PartitionId::new(topic_id, partition);
+        self.fetch_delay.flushed(key, report.flushed);
+        let Some(state) = self.states.get(&key) else { return };
+        if state.leader_epoch != report.leader_epoch || report.leader != self.options.leader {
             return;
         }
-        match (slot.flow, &slot.requested) {
+        match (state.flow, &state.requested) {
             _ if !report.agreed => _ = self.changed.insert(key),
             (Flow::Streaming(_), Some(requested)) => {
                 self.changed.extend((requested.flushed < report.flushed).then_some(key))
             }
-            // A fetch that named the partition would discard the records in flight, so a report is
+            // A fetch that listed the partition would discard the records in flight, so a report is
             // sent.
             _ => _ = self.reports.insert(key, report),
         }
@@ -382,12 +382,12 @@ impl Core {
     pub fn flush_report(&mut self) -> Option<Report> {
         // The report waits for the delayed fetch only without a session. Within one, some group may
         // always be pending, so it could wait forever.
-        let is_delayed = !self.has_session() && self.pairing.pending().is_some();
+        let is_delayed = !self.has_session() && self.fetch_delay.delayed_until_ms().is_some();
         if self.reports.is_empty() || is_delayed {
             return None;
         }
         let partitions = std::mem::take(&mut self.reports).into_iter().map(|(key, report)| {
-            let (topic_id, partition) = key;
+            let PartitionId { topic_id, partition } = key;
             let FlushReport { leader_epoch, end, flushed, .. } = report;
             ReportPartition { topic_id, partition, leader_epoch, end, flushed }
         });
@@ -401,15 +401,15 @@ impl Core {
     /// Handles the response to a report, or its absence. The next fetch repeats what the leader did
     /// not accept, or the high watermark would wait for the next record.
     pub fn on_report(&mut self, report: &Report, response: Option<&ReportResponse>) {
-        let all = || report.partitions.iter().map(|p| (p.topic_id, p.partition)).collect();
-        let again: Vec<Key> = match response {
+        let all_reported = || report.partitions.iter().map(|entry| PartitionId::new(entry.topic_id, entry.partition)).collect();
+        let to_resend: Vec<PartitionId> = match response {
             Some(ReportResponse { error: None, failed }) => {
-                failed.iter().map(|(topic_id, partition, _)| (*topic_id, *partition)).collect()
+                failed.iter().map(|(topic_id, partition, _)| PartitionId::new(*topic_id, *partition)).collect()
             }
-            _ => all(),
+            _ => all_reported(),
         };
-        let known = again.into_iter().filter(|key| self.slots.contains_key(key));
-        self.changed.extend(known);
+        let assigned = to_resend.into_iter().filter(|key| self.states.contains_key(key));
+        self.changed.extend(assigned);
     }
 }
 
@@ -420,33 +420,33 @@ impl Core {
     }
 
     /// Returns two flags: whether a request may be sent just to wait for records, and whether one
-    /// may be sent to name changed partitions.
-    fn permissions(&self) -> (bool, bool) {
-        let open = self.open.len();
+    /// may be sent to list changed partitions.
+    fn send_permissions(&self) -> (bool, bool) {
+        let in_flight = self.in_flight.len();
         // Only a session that the leader has confirmed takes a second request.
         if !self.has_session() {
-            return (open == 0 && self.pairing.pending().is_none(), false);
+            return (in_flight == 0 && self.fetch_delay.delayed_until_ms().is_none(), false);
         }
         (
-            self.pairing.has_capacity(open),
-            open <= REPLICA_PIPELINE_DEPTH && !self.pairing.holds_news(),
+            self.fetch_delay.has_capacity(in_flight),
+            in_flight <= REPLICA_PIPELINE_DEPTH && !self.fetch_delay.delays_changes(),
         )
     }
 
-    /// Names every partition again, in a new session.
+    /// Lists every partition again, in a new session.
     fn restart_session(&mut self) {
         self.generation += 1;
         // The fetches that wait at the leader must not delay the next session, which ends them.
         if self.has_session() {
-            self.open.clear();
+            self.in_flight.clear();
         }
         self.session_id = 0;
         self.session_epoch = 0;
         self.forgotten.clear();
-        for (key, slot) in &mut self.slots {
-            slot.requested = None;
-            slot.backlog.interrupt();
-            if slot.rest_until_ms == i64::MIN {
+        for (key, state) in &mut self.states {
+            state.requested = None;
+            state.backlog.interrupt();
+            if state.backoff_until_ms == i64::MIN {
                 self.changed.insert(*key);
             }
         }
@@ -455,18 +455,18 @@ impl Core {
     /// Backs off from the leader, for longer after each failure.
     fn back_off_from_leader(&mut self, now_ms: i64) {
         self.backoff_ms = doubled_backoff(self.backoff_ms);
-        self.rest_until_ms = now_ms + self.backoff_ms;
+        self.backoff_until_ms = now_ms + self.backoff_ms;
     }
 
     fn end_back_offs(&mut self, now_ms: i64) {
-        while let Some((at_ms, key)) = self.resting.first().copied()
+        while let Some((at_ms, key)) = self.backing_off.first().copied()
             && at_ms <= now_ms
         {
-            self.resting.pop_first();
-            if let Some(slot) = self.slots.get_mut(&key)
-                && slot.rest_until_ms == at_ms
+            self.backing_off.pop_first();
+            if let Some(state) = self.states.get_mut(&key)
+                && state.backoff_until_ms == at_ms
             {
-                slot.rest_until_ms = i64::MIN;
+                state.backoff_until_ms = i64::MIN;
                 self.changed.insert(key);
             }
         }
@@ -475,37 +475,37 @@ impl Core {
     /// The fetch positions of the changed partitions. Those that cannot be fetched leave the
     /// session.
     fn changed_positions(&mut self, now_ms: i64) -> Vec<FetchPartition> {
-        let mut named =
+        let mut listed =
             Vec::with_capacity(self.changed.len().min(REPLICA_PARTITIONS_PER_REQUEST_MAX));
         let throttle = Arc::clone(&self.options.throttle);
         let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
-        while named.len() < REPLICA_PARTITIONS_PER_REQUEST_MAX
+        while listed.len() < REPLICA_PARTITIONS_PER_REQUEST_MAX
             && let Some(key) = self.changed.pop_first()
         {
-            let Some(slot) = self.slots.get_mut(&key) else { continue };
-            if slot.rest_until_ms != i64::MIN {
+            let Some(state) = self.states.get_mut(&key) else { continue };
+            if state.backoff_until_ms != i64::MIN {
                 continue;
             }
-            if slot.behind
-                && !slot.backlog.is_free()
-                && let Some(opens_ms) = throttle.closed_until_ms(key, now_ms)
+            if state.behind
+                && !state.backlog.is_unthrottled()
+                && let Some(opens_ms) = throttle.throttled_until_ms(key, now_ms)
             {
-                slot.throttled_at_ms = Some(now_ms);
+                state.throttled_at_ms = Some(now_ms);
                 // The rate may be raised meanwhile.
                 let until_ms = opens_ms.min(now_ms + THROTTLE_CHECK_MS);
                 self.back_off_until(key, until_ms);
                 continue;
             }
-            match slot.position(key) {
+            match state.position(key) {
                 Some((position, is_verified)) => {
                     let is_reported = |report: &FlushReport| report.flushed <= position.flushed;
                     if self.reports.get(&key).is_some_and(is_reported) {
                         self.reports.remove(&key);
                     }
-                    let was_requested = slot.requested.replace(position.clone()).is_some();
-                    if !(was_requested && is_verified && slot.flow == Flow::Streaming(position.end))
+                    let was_requested = state.requested.replace(position.clone()).is_some();
+                    if !(was_requested && is_verified && state.flow == Flow::Streaming(position.end))
                     {
-                        (slot.requested_in, slot.flow) = (self.next_id, Flow::Requested);
+                        (state.requested_in, state.flow) = (self.next_id, Flow::Requested);
                         // The partition is also listed as forgotten, or the leader would continue
                         // after what it has already sent.
                         if self.session_id != 0 {
@@ -514,36 +514,37 @@ impl Core {
                             self.forgotten.remove(&key);
                         }
                     }
-                    named.push(position);
+                    listed.push(position);
                 }
                 // The replica is stopped, or does not follow in this epoch yet. New metadata
                 // settles that.
                 None => self.back_off(key, now_ms),
             }
         }
-        named
+        listed
     }
 
     /// Takes a partition out of the session until `until_ms`.
-    fn back_off_until(&mut self, key: Key, until_ms: i64) {
-        let Some(slot) = self.slots.get_mut(&key) else { return };
-        if slot.requested.take().is_some() {
+    fn back_off_until(&mut self, key: PartitionId, until_ms: i64) {
+        let Some(state) = self.states.get_mut(&key) else { return };
+        if state.requested.take().is_some() {
             self.forgotten.insert(key);
         }
-        slot.rest_until_ms = until_ms;
-        self.resting.insert((until_ms, key));
+        state.backoff_until_ms = until_ms;
+        self.backing_off.insert((until_ms, key));
     }
 
     /// Takes a partition out of the session for its next, doubled back-off.
-    fn back_off(&mut self, key: Key, now_ms: i64) {
-        let Some(slot) = self.slots.get_mut(&key) else { return };
-        slot.backoff_ms = doubled_backoff(slot.backoff_ms);
-        let until_ms = now_ms + slot.backoff_ms;
+    fn back_off(&mut self, key: PartitionId, now_ms: i64) {
+        let Some(state) = self.states.get_mut(&key) else { return };
+        state.backoff_ms = doubled_backoff(state.backoff_ms);
+        let until_ms = now_ms + state.backoff_ms;
         self.back_off_until(key, until_ms);
     }
 
+    /// How long the leader may hold the next fetch: at most until the next back-off ends.
     fn wait_ms(&self, now_ms: i64) -> u32 {
-        let next = self.resting.first().map_or(i64::MAX, |(at_ms, _)| at_ms.saturating_sub(now_ms));
+        let next = self.backing_off.first().map_or(i64::MAX, |(at_ms, _)| at_ms.saturating_sub(now_ms));
         let next = u32::try_from(next.max(1)).unwrap_or(u32::MAX);
         self.options.wait_ms_max.min(next)
     }
@@ -553,10 +554,10 @@ impl Core {
     /// Several requests may be open, and a response that waited for the disk arrives late. It does
     /// not say which position it refers to, so applying it to a later position could truncate
     /// records that were copied in between. Such a response is ignored. That loses nothing, because
-    /// naming a partition again makes the leader forget what it has sent.
+    /// listing a partition again makes the leader forget what it has sent.
     ///
     /// Returns the offset whose flush the next fetch should wait for, if the response `is_small`.
-    fn take(
+    fn apply_partition_response(
         &mut self,
         now_ms: i64,
         id: u64,
@@ -564,18 +565,18 @@ impl Core {
         records: Bytes,
         is_small: bool,
     ) -> Option<Offset> {
-        let key = (partition_response.topic_id, partition_response.partition);
-        let slot = self.slots.get_mut(&key).filter(|slot| id >= slot.requested_in)?;
-        let mut requested = slot.requested.clone()?;
+        let key = PartitionId::new(partition_response.topic_id, partition_response.partition);
+        let state = self.states.get_mut(&key).filter(|state| id >= state.requested_in)?;
+        let mut requested = state.requested.clone()?;
         // The flow is interrupted, unless all goes well below.
-        let flow = std::mem::replace(&mut slot.flow, Flow::Interrupted);
+        let flow = std::mem::replace(&mut state.flow, Flow::Interrupted);
         let Some(end) = flow.admit(requested.end, partition_response, &records) else {
             self.changed.insert(key);
             return None;
         };
         requested.end = end;
-        let is_seed = matches!(partition_response.outcome, Ok(Fetched { diverging: Some(_), .. }));
-        let seed = if is_seed { records.clone() } else { Bytes::new() };
+        let has_producer_snapshot = matches!(partition_response.outcome, Ok(Fetched { diverging: Some(_), .. }));
+        let producer_snapshot = if has_producer_snapshot { records.clone() } else { Bytes::new() };
         let response = match partition_response.outcome {
             Ok(Fetched { diverging: Some((LeaderEpoch::NONE, end)), log_start, .. }) => {
                 LeaderResponse::OutOfRange { start: log_start, end }
@@ -585,7 +586,7 @@ impl Core {
             }
             Ok(Fetched { high_watermark, log_start, spared_above, .. }) => {
                 if let Some(offset) = spared_above {
-                    slot.partition.integrity().spared_above(requested.leader_epoch, offset);
+                    state.partition.integrity().truncate_if_unneeded(requested.leader_epoch, offset);
                 }
                 LeaderResponse::Records { high_watermark, log_start, records }
             }
@@ -597,52 +598,52 @@ impl Core {
                 return None;
             }
             Err(error) => {
-                purlin_base::debug!(partition = %slot.partition.topic_partition(), %error, "not served");
+                purlin_base::debug!(partition = %state.partition.topic_partition(), %error, "not served");
                 self.back_off(key, now_ms);
                 return None;
             }
         };
-        let applied = slot.partition.following().apply_response(
+        let applied = state.partition.following().apply_response(
             requested.leader_epoch,
             requested.end,
             response,
-            seed,
+            producer_snapshot,
         );
-        let follower_status = slot.partition.following().status();
+        let follower_status = state.partition.following().status();
         if let (Ok(Applied::Records { bytes, .. }), Ok(fetched)) =
             (&applied, &partition_response.outcome)
             && let Some(position) = follower_status.map(|status| status.position)
         {
-            let due =
-                slot.backlog.advance(requested.end, position.end, fetched.high_watermark, *bytes);
-            if due > 0 {
+            let charged_bytes =
+                state.backlog.advance(requested.end, position.end, fetched.high_watermark, *bytes);
+            if charged_bytes > 0 {
                 let throttle = &self.options.throttle;
-                throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(key, due, now_ms);
+                throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(key, charged_bytes, now_ms);
             }
         }
         match applied {
             Ok(Applied::Records { bytes, behind }) => {
-                slot.backoff_ms = 0;
+                state.backoff_ms = 0;
                 let is_idle = bytes == 0 && !behind;
                 if !is_idle {
-                    slot.behind = behind;
+                    state.behind = behind;
                 }
-                let streams = follower_status.filter(|status| {
+                let streaming_status = follower_status.filter(|status| {
                     status.is_verified && !behind && is_regular_response(partition_response)
                 });
-                if let Some(follower_status) = streams {
-                    slot.flow = Flow::Streaming(follower_status.position.end);
+                if let Some(follower_status) = streaming_status {
+                    state.flow = Flow::Streaming(follower_status.position.end);
                 } else if is_idle && flow == Flow::Requested {
-                    slot.flow = flow;
+                    state.flow = flow;
                 }
                 let target = follower_status
                     .and_then(|status| status.flush_target)
                     .filter(|_| is_small && bytes > 0 && !behind);
                 // The leader must learn the new log start, because DeleteRecords waits for it.
-                let has_news = follower_status.map(|status| status.position.log_start)
+                let has_new_log_start = follower_status.map(|status| status.position.log_start)
                     != Some(requested.log_start);
-                let is_named_by_flush = streams.is_some() && target.is_some();
-                if has_news || slot.flow == Flow::Interrupted || !(is_idle || is_named_by_flush) {
+                let is_listed_after_flush = streaming_status.is_some() && target.is_some();
+                if has_new_log_start || state.flow == Flow::Interrupted || !(is_idle || is_listed_after_flush) {
                     self.changed.insert(key);
                 }
                 return target;
@@ -654,32 +655,32 @@ impl Core {
             Ok(Applied::Stale) => self.back_off(key, now_ms),
             Err(FollowError::DiskFull(reason)) => {
                 purlin_base::warn!(
-                    partition = %slot.partition.topic_partition(), reason,
+                    partition = %state.partition.topic_partition(), reason,
                     "not replicated until the disk has free space"
                 );
-                slot.backlog.interrupt();
+                state.backlog.interrupt();
                 self.back_off_until(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
             }
             Err(FollowError::Refused(reason)) => {
                 purlin_base::error!(
-                    partition = %slot.partition.topic_partition(), leader = %self.options.leader,
+                    partition = %state.partition.topic_partition(), leader = %self.options.leader,
                     reason, "fetching again"
                 );
                 self.back_off(key, now_ms);
             }
             // The partition reports its own failure to the node.
-            Err(FollowError::Stopped(_)) => self.remove(key.0, key.1),
+            Err(FollowError::Stopped(_)) => self.remove(key.topic_id, key.partition),
         }
         None
     }
 }
 
-impl Slot {
+impl PartitionFetchState {
     /// The position to fetch from, and whether the log is confirmed and intact. `None` unless the
     /// replica follows in this slot's leader epoch.
-    fn position(&self, (topic_id, partition): Key) -> Option<(FetchPartition, bool)> {
+    fn position(&self, PartitionId { topic_id, partition }: PartitionId) -> Option<(FetchPartition, bool)> {
         let FollowerStatus { position, is_verified, .. } = self.partition.following().status()?;
-        let named = FetchPartition {
+        let listed = FetchPartition {
             topic_id,
             partition,
             leader_epoch: position.leader_epoch,
@@ -689,12 +690,12 @@ impl Slot {
             log_start: position.log_start,
             high_watermark: position.high_watermark,
         };
-        (position.leader_epoch == self.leader_epoch).then_some((named, is_verified))
+        (position.leader_epoch == self.leader_epoch).then_some((listed, is_verified))
     }
 }
 
-fn key_of(partition: &Partition) -> Key {
-    (partition.topic_id(), partition.topic_partition().partition)
+fn key_of(partition: &Partition) -> PartitionId {
+    PartitionId::new(partition.topic_id(), partition.topic_partition().partition)
 }
 
 fn doubled_backoff(backoff_ms: i64) -> i64 {

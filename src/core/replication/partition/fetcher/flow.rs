@@ -8,6 +8,7 @@ use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::Offset;
 use purlin_rpc::replica::{Fetched, FetchedPartition};
 
+/// Which position a partition's next response has to refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     /// The next response refers to the position that was last requested.

@@ -3,14 +3,14 @@
 use super::{Core, ListedReplicas, Options, Sent, Throttle};
 use crate::limits::REPLICA_CALL_MS_MAX;
 use crate::partition::Partition;
-use crate::partition::contact::Contact;
+use crate::partition::contact::LastResponse;
 use crate::replica::FlushReport;
 use futures::future::BoxFuture;
 use purlin_base::env::alarm::Alarm;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::repoll::repolled;
 use purlin_base::env::{spawn, wakeups};
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, PartitionIndex, TopicId};
 use purlin_rpc::Pool;
 use purlin_rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
 use purlin_storage::batch_flushes;
@@ -56,7 +56,7 @@ struct Inner {
     broker_epoch: BrokerEpoch,
     /// The fetchers, by leader node. Idle ones are kept, since there is at most one for each node.
     workers: BTreeMap<NodeId, Arc<Worker>>,
-    assigned: BTreeMap<(TopicId, PartitionIndex), NodeId>,
+    assigned: BTreeMap<PartitionId, NodeId>,
     stopped: bool,
 }
 
@@ -69,8 +69,8 @@ struct Worker {
     state: Mutex<WorkerState>,
     /// What each partition has flushed since the last report. It has its own lock, so that the
     /// flusher never waits while a response is being applied.
-    flushed: Mutex<FxHashMap<(TopicId, PartitionIndex), FlushReport>>,
-    contact: Arc<Contact>,
+    flushed: Mutex<FxHashMap<PartitionId, FlushReport>>,
+    contact: Arc<LastResponse>,
     wake: Notify,
     appends: spawn::Handover,
 }
@@ -119,7 +119,7 @@ impl Manager {
         address: &str,
         leader_epoch: LeaderEpoch,
     ) {
-        let key = (partition.topic_id(), partition.topic_partition().partition);
+        let key = PartitionId::new(partition.topic_id(), partition.topic_partition().partition);
         let mut inner = lock(&self.inner);
         if inner.stopped {
             return;
@@ -127,7 +127,7 @@ impl Manager {
         if let Some(before) = inner.assigned.insert(key, leader).filter(|node| *node != leader)
             && let Some(worker) = inner.workers.get(&before)
         {
-            lock(&worker.state).core.remove(key.0, key.1);
+            lock(&worker.state).core.remove(key.topic_id, key.partition);
         }
         let broker_epoch = inner.broker_epoch;
         let worker = inner
@@ -144,7 +144,7 @@ impl Manager {
                 // means nothing.
                 worker.contact.renew(self.clock.monotonic_ms());
             }
-            partition.upstream.set(&worker.contact);
+            partition.leader_contact.set(&worker.contact);
             state.core.add(Arc::clone(partition), leader_epoch);
         }
         worker.wake.notify_one();
@@ -153,7 +153,7 @@ impl Manager {
     /// Stops copying a partition.
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) {
         let mut inner = lock(&self.inner);
-        if let Some(leader) = inner.assigned.remove(&(topic_id, partition))
+        if let Some(leader) = inner.assigned.remove(&PartitionId::new(topic_id, partition))
             && let Some(worker) = inner.workers.get(&leader)
         {
             lock(&worker.state).core.remove(topic_id, partition);
@@ -194,11 +194,11 @@ impl Manager {
     }
 
     /// The partitions that a throttle holds back now.
-    pub fn throttled(&self) -> Vec<(TopicId, PartitionIndex)> {
+    pub fn throttled(&self) -> Vec<PartitionId> {
         let workers: Vec<_> = lock(&self.inner).workers.values().cloned().collect();
         let now_ms = self.clock.monotonic_ms();
-        let of = |worker: &Arc<Worker>| Vec::from_iter(lock(&worker.state).core.throttled(now_ms));
-        workers.iter().flat_map(of).collect()
+        let throttled_by = |worker: &Arc<Worker>| Vec::from_iter(lock(&worker.state).core.throttled(now_ms));
+        workers.iter().flat_map(throttled_by).collect()
     }
 
     /// Passes on what a partition flushed; called by
@@ -206,7 +206,7 @@ impl Manager {
     pub fn flushed(&self, topic_id: TopicId, partition: PartitionIndex, report: FlushReport) {
         let worker = lock(&self.inner).workers.get(&report.leader).cloned();
         if let Some(worker) = worker {
-            lock(&worker.flushed).insert((topic_id, partition), report);
+            lock(&worker.flushed).insert(PartitionId::new(topic_id, partition), report);
             wakeups::wake(worker.into());
         }
     }
@@ -278,9 +278,9 @@ type Calls = Vec<BoxFuture<'static, FinishedCall>>;
 
 fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<FinishedCall> {
     for (index, call) in calls.iter_mut().enumerate() {
-        if let Poll::Ready(done) = call.as_mut().poll(cx) {
+        if let Poll::Ready(finished) = call.as_mut().poll(cx) {
             drop(calls.remove(index));
-            return Poll::Ready(done);
+            return Poll::Ready(finished);
         }
     }
     Poll::Pending
@@ -306,7 +306,7 @@ impl Worker {
                     return;
                 }
                 std::mem::swap(&mut flushed, &mut *lock(&self.flushed));
-                for (&(topic_id, partition), &report) in &flushed {
+                for (&PartitionId { topic_id, partition }, &report) in &flushed {
                     state.core.flushed(topic_id, partition, report);
                 }
                 flushed.clear();
@@ -330,9 +330,9 @@ impl Worker {
             };
             tokio::select! {
                 biased;
-                done = poll_fn(|cx| poll_first(&mut calls, cx)) => {
-                    reporting &= !matches!(done, FinishedCall::Report(..));
-                    self.take(done);
+                finished = poll_fn(|cx| poll_first(&mut calls, cx)) => {
+                    reporting &= !matches!(finished, FinishedCall::Report(..));
+                    self.apply_finished_call(finished);
                 }
                 () = self.wake.notified() => {}
                 () = timer => {}
@@ -340,13 +340,13 @@ impl Worker {
         }
     }
 
-    fn take(&self, done: FinishedCall) {
+    fn apply_finished_call(&self, finished: FinishedCall) {
         let now_ms = self.clock.monotonic_ms();
-        if matches!(&done, FinishedCall::Fetch(_, Ok(response)) if response.error.is_none()) {
+        if matches!(&finished, FinishedCall::Fetch(_, Ok(response)) if response.error.is_none()) {
             self.contact.renew(now_ms);
         }
         let mut state = lock(&self.state);
-        match done {
+        match finished {
             FinishedCall::Fetch(id, Ok(response)) if !response.records.is_empty() => {
                 let bytes = response.records.iter().map(bytes::Bytes::len).sum();
                 let append = || state.core.on_response(now_ms, id, response);

@@ -6,9 +6,8 @@
 //! Invariants:
 //! - A response is applied only for the leader epoch and the log end of its request, or if
 //!   it continues the log exactly.
-//! - After a fetch whose result is unknown, a new session begins and names every partition, so none
-//!   is ever skipped (KIP-227). To *name* a partition is to list it, with its position, in a
-//!   request.
+//! - After a fetch whose result is unknown, a new session begins and lists every partition with its
+//!   position, so none is ever skipped (KIP-227).
 //! - Request sizes, buffered bytes and waits are bounded.
 //!
 //! A fetcher never chooses a leader: it follows the one that the partition was assigned.

@@ -2,42 +2,43 @@
 //! fetch then carries the flushed offsets, which saves the report call and its response.
 
 use crate::limits::REPLICA_PIPELINE_DEPTH;
-use crate::partition::key::Key;
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, PartitionId};
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
 
-/// The longest delay of a fetch, in milliseconds, if the follower has other news for the leader.
+/// The longest delay of a fetch, in milliseconds, if the follower has other changes for the leader.
 const REPLICA_PAIRING_MS_MAX: i64 = 3;
-/// The longest delay of a fetch, in milliseconds, without other news. Other fetches go on
+/// The longest delay of a fetch, in milliseconds, without other changes. Other fetches go on
 /// meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 /// The most small commit groups in flight. More would only split the follower's flushes.
 const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
 /// The offset that each partition has yet to flush.
-pub(super) type Awaited = FxHashMap<Key, Offset>;
+pub(super) type AwaitedFlushes = FxHashMap<PartitionId, Offset>;
 
+/// The records of one small response, whose flush the next fetch waits for.
 #[derive(Debug)]
-struct Group {
-    awaited: Awaited,
+struct CommitGroup {
+    awaited: AwaitedFlushes,
     since_ms: i64,
     wait_ms: i64,
 }
 
+/// Decides when the next fetch of a session may be sent.
 #[derive(Debug, Default)]
-pub(super) struct Pairing {
+pub(super) struct FetchDelay {
     /// There is one group for each fetch that is held back.
-    groups: Vec<Group>,
+    groups: Vec<CommitGroup>,
     /// The emptied map of a group that has ended, which is kept for reuse.
-    spare: Awaited,
+    spare_map: AwaitedFlushes,
     /// Record bytes of the last response.
     bytes: usize,
     /// Whether a group has ended since the last request.
     has_ended: bool,
 }
 
-impl Pairing {
+impl FetchDelay {
     /// Whether a response of this size delays the next fetch. A larger one is bulk traffic, where
     /// the next transfer should overlap the flush.
     pub(super) fn delays(bytes: usize) -> bool {
@@ -45,23 +46,23 @@ impl Pairing {
     }
 
     /// An empty map for [`Self::begin`].
-    pub(super) fn awaited(&mut self) -> Awaited {
-        std::mem::take(&mut self.spare)
+    pub(super) fn awaited(&mut self) -> AwaitedFlushes {
+        std::mem::take(&mut self.spare_map)
     }
 
     /// Notes a response with this many record bytes.
-    pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: Awaited) {
+    pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: AwaitedFlushes) {
         self.bytes = bytes;
         if !Self::delays(bytes) {
             self.groups.clear();
         } else if !awaited.is_empty() {
-            self.groups.push(Group { awaited, since_ms: now_ms, wait_ms: REPLICA_GROUP_MS_MAX });
+            self.groups.push(CommitGroup { awaited, since_ms: now_ms, wait_ms: REPLICA_GROUP_MS_MAX });
         } else {
-            self.spare = awaited;
+            self.spare_map = awaited;
         }
     }
 
-    pub(super) fn flushed(&mut self, key: Key, flushed: Offset) {
+    pub(super) fn flushed(&mut self, key: PartitionId, flushed: Offset) {
         for group in &mut self.groups {
             if group.awaited.get(&key).is_some_and(|end| *end <= flushed) {
                 group.awaited.remove(&key);
@@ -69,43 +70,44 @@ impl Pairing {
         }
     }
 
-    /// Shortens the delay, because the follower has news that must not wait for a slow flush.
+    /// Shortens the delay, because the follower has changes that must not wait for a slow flush.
     pub(super) fn shorten_delay(&mut self) {
         self.groups.iter_mut().for_each(|group| group.wait_ms = REPLICA_PAIRING_MS_MAX);
     }
 
     /// Ends the groups that are flushed or overdue.
     pub(super) fn advance(&mut self, now_ms: i64) {
-        let is_over = |group: &mut Group| {
+        let is_over = |group: &mut CommitGroup| {
             group.awaited.is_empty() || now_ms >= group.since_ms + group.wait_ms
         };
         for group in self.groups.extract_if(.., is_over) {
-            (self.spare, self.has_ended) = (group.awaited, true);
-            self.spare.clear();
+            (self.spare_map, self.has_ended) = (group.awaited, true);
+            self.spare_map.clear();
         }
     }
 
     /// Whether the session has a use for one more fetch. An idle one needs only one.
-    pub(super) fn has_capacity(&self, open: usize) -> bool {
-        let width = match self.bytes {
+    pub(super) fn has_capacity(&self, in_flight: usize) -> bool {
+        let depth = match self.bytes {
             0 if self.groups.is_empty() => 1,
             bytes if Self::delays(bytes) => REPLICA_SMALL_GROUPS_MAX,
             _ => REPLICA_PIPELINE_DEPTH,
         };
-        open + self.groups.len() < width
+        in_flight + self.groups.len() < depth
     }
 
-    /// Whether news should wait for the end of a group.
-    pub(super) fn holds_news(&self) -> bool {
+    /// Whether changed partitions should wait for the end of a group.
+    pub(super) fn delays_changes(&self) -> bool {
         !self.groups.is_empty() && !self.has_ended
     }
 
+    /// Notes that a fetch was sent.
     pub(super) fn sent(&mut self) {
         self.has_ended = false;
     }
 
     /// When the next group ends at the latest.
-    pub(super) fn pending(&self) -> Option<i64> {
+    pub(super) fn delayed_until_ms(&self) -> Option<i64> {
         self.groups.iter().map(|group| group.since_ms + group.wait_ms).min()
     }
 }

@@ -8,10 +8,7 @@ use crate::replica::{FlushReport, IsrProposal, Settings};
 use purlin_base::env::clock::ManualClock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::disk_memory::MemoryDisk;
-use purlin_base::types::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId,
-    TopicName, TopicPartition,
-};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName, TopicPartition};
 use purlin_rpc::replica::{FetchResponse, Fetched, FetchedPartition, ReplicaError};
 use purlin_storage::flush::Flusher;
 use purlin_storage::{LogConfig, OpenHints};
@@ -115,7 +112,7 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
     core.add(follower(10), EPOCH);
     let fourth = core.next_request(3).expect("a third request");
     assert_eq!(named(&fourth), [10]);
-    assert_eq!(fourth.request.forgotten, [0, 10].map(|index| (TOPIC, PartitionIndex(index))));
+    assert_eq!(fourth.request.forgotten, [0, 10].map(|index| PartitionId::new(TOPIC, PartitionIndex(index))));
     core.add(follower(11), EPOCH);
     assert_eq!(named(&core.next_request(3).expect("it ends the wait of the oldest")), [11]);
     core.add(follower(12), EPOCH);
@@ -209,7 +206,7 @@ fn what_is_refused_rests_and_leaves_the_session_meanwhile() {
     let refused = vec![(0, Err(ReplicaError::NotLeader)), (1, nothing(0))];
     core.on_response(0, first.id, response_to(&first, refused));
     let second = core.next_request(0).expect("asks for the other");
-    assert_eq!(second.request.forgotten, [(TOPIC, PartitionIndex(0))]);
+    assert_eq!(second.request.forgotten, [PartitionId::new(TOPIC, PartitionIndex(0))]);
     assert_eq!(i64::from(second.request.wait_ms_max), REPLICA_BACKOFF_MS_MIN, "until it may ask");
     let third = core.next_request(REPLICA_BACKOFF_MS_MIN).expect("its rest is over");
     assert_eq!(named(&third), [0]);
@@ -232,7 +229,7 @@ fn a_partition_that_is_behind_waits_for_the_throttle() {
     throttle.lock().expect("whole").spend(3_000, 0);
     let second = core.next_request(0).expect("for the other");
     assert_eq!(named(&second), [] as [i32; 0]);
-    assert_eq!(second.request.forgotten, [(TOPIC, PartitionIndex(0))]);
+    assert_eq!(second.request.forgotten, [PartitionId::new(TOPIC, PartitionIndex(0))]);
     assert_eq!(core.next_request(1_000), None);
     assert_eq!(named(&core.next_request(2_100).expect("the bucket is open")), [0]);
 }
@@ -251,12 +248,12 @@ fn a_listed_replica_waits_for_its_own_rate_and_delays_no_other() {
     {
         let mut throttle = throttle.lock().expect("whole");
         throttle.set_listed(Some(listed(1)), 0);
-        throttle.of((TOPIC, PartitionIndex(1))).spend(9_000, 0);
+        throttle.bucket_of(PartitionId::new(TOPIC, PartitionIndex(1))).spend(9_000, 0);
         // Another config change must not forgive the debt.
         throttle.set_listed(Some(listed(0)), 0);
     }
     assert_eq!(named(&core.next_request(0).expect("for the other")), [1]);
-    assert_eq!(Vec::from_iter(core.throttled(0)), [(TOPIC, PartitionIndex(0))]);
+    assert_eq!(Vec::from_iter(core.throttled(0)), [PartitionId::new(TOPIC, PartitionIndex(0))]);
     assert_eq!(core.throttled(60_000).count(), 0);
 }
 

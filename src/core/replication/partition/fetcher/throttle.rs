@@ -1,8 +1,7 @@
 //! Limits the rate at which lagging followers catch up, so that they do not starve other traffic.
 
-use crate::partition::key::Key;
 use purlin_base::env::rate::Limiter;
-use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ pub struct ListedReplicas {
 }
 
 impl ListedReplicas {
-    pub fn contains(&self, (topic, index): Key) -> bool {
-        [None, Some(index)].into_iter().any(|index| self.partitions.contains(&(topic, index)))
+    pub fn contains(&self, id: PartitionId) -> bool {
+        [None, Some(id.partition)].into_iter().any(|index| self.partitions.contains(&(id.topic_id, index)))
     }
 }
 
@@ -70,23 +69,23 @@ impl Throttle {
     }
 
     /// The time until which a partition is throttled, or `None` if it may fetch now.
-    pub(super) fn closed_until_ms(&mut self, key: Key, now_ms: i64) -> Option<i64> {
+    pub(super) fn throttled_until_ms(&mut self, key: PartitionId, now_ms: i64) -> Option<i64> {
         let closed = |bucket: &Self| (!bucket.is_open(now_ms)).then(|| bucket.opens_at_ms());
-        let shared = closed(self.of(key));
+        let shared = closed(self.bucket_of(key));
         let moves = self.moves.iter().filter(|(replicas, _)| replicas.contains(key));
         moves.filter_map(|(_, bucket)| closed(bucket)).chain(shared).max()
     }
 
     /// Takes what has arrived for a partition off each of its buckets.
-    pub(super) fn charge(&mut self, key: Key, bytes: usize, now_ms: i64) {
-        self.of(key).spend(bytes, now_ms);
+    pub(super) fn charge(&mut self, key: PartitionId, bytes: usize, now_ms: i64) {
+        self.bucket_of(key).spend(bytes, now_ms);
         for (_, bucket) in self.moves.iter_mut().filter(|(replicas, _)| replicas.contains(key)) {
             bucket.spend(bytes, now_ms);
         }
     }
 
     /// The bucket that a partition draws from, apart from that of its move.
-    pub(super) fn of(&mut self, key: Key) -> &mut Self {
+    pub(super) fn bucket_of(&mut self, key: PartitionId) -> &mut Self {
         if !self.listed.as_ref().is_some_and(|listed| listed.0.contains(key)) {
             return self;
         }
@@ -134,10 +133,10 @@ mod tests {
     #[test]
     fn the_throttle_of_a_move_adds_to_the_general_one_and_lifts_nothing() {
         let topic = TopicId([1; 16]);
-        let moving = (topic, PartitionIndex(0));
-        let other = (topic, PartitionIndex(1));
+        let moving = PartitionId::new(topic, PartitionIndex(0));
+        let other = PartitionId::new(topic, PartitionIndex(1));
         let moves = |bytes_per_second| {
-            let partitions = BTreeSet::from([(topic, Some(moving.1))]);
+            let partitions = BTreeSet::from([(topic, Some(moving.partition))]);
             vec![ListedReplicas { bytes_per_second, partitions }]
         };
 
@@ -145,15 +144,15 @@ mod tests {
         slow.set_moves(moves(1_000), 0);
         slow.charge(moving, 3_000, 0);
         slow.set_moves(moves(1_000), 0);
-        assert_eq!(slow.closed_until_ms(moving, 0), Some(2_001), "the debt stays");
-        assert_eq!(slow.closed_until_ms(other, 0), None);
+        assert_eq!(slow.throttled_until_ms(moving, 0), Some(2_001), "the debt stays");
+        assert_eq!(slow.throttled_until_ms(other, 0), None);
         slow.set_moves(Vec::new(), 0);
-        assert_eq!(slow.closed_until_ms(moving, 0), None);
+        assert_eq!(slow.throttled_until_ms(moving, 0), None);
 
         let mut fast = Throttle::new(1_000, 0);
         fast.set_moves(moves(1_000_000), 0);
         fast.charge(moving, 3_000, 0);
-        assert_eq!(fast.closed_until_ms(moving, 0), Some(2_001));
-        assert_eq!(fast.closed_until_ms(other, 0), Some(2_001));
+        assert_eq!(fast.throttled_until_ms(moving, 0), Some(2_001));
+        assert_eq!(fast.throttled_until_ms(other, 0), Some(2_001));
     }
 }

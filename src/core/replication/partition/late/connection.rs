@@ -44,8 +44,8 @@ impl Connection {
     }
 
     /// Notes why one of the connection's requests was rejected.
-    pub fn reject(&self, why: Late) {
-        self.is_superseded.fetch_or(why == Late::Superseded, SeqCst);
+    pub fn reject(&self, reason: Late) {
+        self.is_superseded.fetch_or(reason == Late::Superseded, SeqCst);
     }
 
     /// Whether the connection must be closed instead of getting a response.

@@ -11,10 +11,10 @@ pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// timestamps of the stored one. Without `keeps_times`, as in KafkaJS, a retry has new timestamps.
 pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool {
     let header = |batch: &[u8]| BatchHeader::parse(batch).ok();
-    let Some((own, other)) = header(sent).zip(header(stored)) else { return false };
-    let compares_times = keeps_times && other.timestamp_kind() == TimestampKind::CreateTime;
+    let Some((sent_header, stored_header)) = header(sent).zip(header(stored)) else { return false };
+    let compares_times = keeps_times && stored_header.timestamp_kind() == TimestampKind::CreateTime;
     if sent.get(BatchHeader::SIZE..) == stored.get(BatchHeader::SIZE..) {
-        return !compares_times || own.base_timestamp == other.base_timestamp;
+        return !compares_times || sent_header.base_timestamp == stored_header.base_timestamp;
     }
     let contents = |batch: &Bytes| {
         let base = header(batch)?.base_timestamp.0;

@@ -27,7 +27,7 @@ mod writers;
 pub use connection::{Connection, Moment};
 pub(super) use contents::COMPARED_BYTES_MAX;
 pub use contents::have_same_records;
-pub(super) use writers::{Past, Write, Writers};
+pub(super) use writers::{LastTransaction, Write, TxnWriters};
 
 use purlin_base::types::mutant::Mutant;
 
@@ -67,7 +67,7 @@ impl RetryChallenge {
     /// Passes the request if its client is known to be alive: `alive` is recent enough, or the
     /// client has repeated an earlier request. Pipelined requests must have rising `position`s.
     pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
-        let is_repeat = self.requested.is_some_and(|(who, upto)| who == opened && position <= upto);
+        let is_repeat = self.requested.is_some_and(|(challenged, upto)| challenged == opened && position <= upto);
         if alive >= self.before || is_repeat || Mutant::LateRequestsTrusted.is_active() {
             *self = Self::default();
             return Ok(());

@@ -6,10 +6,10 @@ use crate::partition::late::writers::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 
 const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(1));
-const ABORTED: Past = Past::Aborted { has_batches: true };
-const OPEN: Past = Past::Open { opening: None };
+const ABORTED: LastTransaction = LastTransaction::Aborted { has_batches: true };
+const OPEN: LastTransaction = LastTransaction::Open { opening: None };
 /// The first write had sequence 3, and followed an abort.
-const SUSPECT: Past = Past::Open { opening: Some(Sequence(3)) };
+const SUSPECT: LastTransaction = LastTransaction::Open { opening: Some(Sequence(3)) };
 /// The contents of that write.
 const STORED: u64 = 1;
 
@@ -18,32 +18,32 @@ fn write(opened: u64, sequence: Option<i32>) -> Write {
     Write { sender, sequence: sequence.map(Sequence) }
 }
 
-impl Writers {
-    fn batch(&mut self, opened: u64, sequence: i32, contents: u64, past: Past) -> Result<(), Late> {
-        self.check(PRODUCER, write(opened, Some(sequence)), past, || contents != STORED, 0)
+impl TxnWriters {
+    fn batch(&mut self, opened: u64, sequence: i32, contents: u64, last_transaction: LastTransaction) -> Result<(), Late> {
+        self.check(PRODUCER, write(opened, Some(sequence)), last_transaction, || contents != STORED, 0)
     }
 
-    fn offsets(&mut self, opened: u64, contents: u64, past: Past) -> Result<(), Late> {
-        self.check(PRODUCER, write(opened, None), past, || contents != STORED, 0)
+    fn offsets(&mut self, opened: u64, contents: u64, last_transaction: LastTransaction) -> Result<(), Late> {
+        self.check(PRODUCER, write(opened, None), last_transaction, || contents != STORED, 0)
     }
 }
 
 #[test]
 fn a_newer_connection_supersedes_an_older_one_within_an_epoch() {
-    let mut writers = Writers::default();
-    assert_eq!(writers.batch(2, 0, 0, Past::Nothing), Ok(()));
+    let mut writers = TxnWriters::default();
+    assert_eq!(writers.batch(2, 0, 0, LastTransaction::Nothing), Ok(()));
     assert_eq!(writers.batch(1, 1, 0, OPEN), Err(Superseded));
     assert!(writers.is_superseded(PRODUCER, write(1, None).sender));
     assert_eq!(writers.batch(2, 1, 0, OPEN), Ok(()));
     for other in [(ProducerId(8), PRODUCER.1), (PRODUCER.0, ProducerEpoch(2))] {
-        assert_eq!(writers.check(other, write(1, Some(0)), Past::Nothing, || true, 0), Ok(()));
+        assert_eq!(writers.check(other, write(1, Some(0)), LastTransaction::Nothing, || true, 0), Ok(()));
     }
 }
 
 #[test]
 fn ordinary_aborts_reconnects_and_leader_changes_cost_no_retry() {
-    let mut writers = Writers::since(Moment(5));
-    assert_eq!(writers.batch(1, 3, 3, Past::Committed), Ok(()));
+    let mut writers = TxnWriters::since(Moment(5));
+    assert_eq!(writers.batch(1, 3, 3, LastTransaction::Committed), Ok(()));
     assert_eq!(writers.batch(1, 4, 4, ABORTED), Ok(()));
     assert_eq!(writers.batch(6, 4, 4, OPEN), Ok(()), "a retry");
     assert_eq!(writers.batch(6, 5, 5, ABORTED), Ok(()));
@@ -52,7 +52,7 @@ fn ordinary_aborts_reconnects_and_leader_changes_cost_no_retry() {
 
 #[test]
 fn after_a_missing_write_an_old_connection_must_go_back_to_be_heard() {
-    let mut writers = Writers::default();
+    let mut writers = TxnWriters::default();
     writers.note_missing_write(PRODUCER, Moment(5), 0);
     for pipelined in 3..8 {
         assert_eq!(writers.batch(1, pipelined, 0, ABORTED), Err(Unproven));
@@ -68,25 +68,25 @@ fn after_a_missing_write_an_old_connection_must_go_back_to_be_heard() {
 
 #[test]
 fn a_new_leader_doubts_old_connections_where_sequences_do_not_help() {
-    let led = || Writers::since(Moment(5));
+    let led = || TxnWriters::since(Moment(5));
     assert_eq!(led().batch(1, 3, 0, ABORTED), Err(Unproven));
-    assert_eq!(led().offsets(1, 0, Past::Committed), Err(Unproven));
+    assert_eq!(led().offsets(1, 0, LastTransaction::Committed), Err(Unproven));
     assert_eq!(led().offsets(1, 0, OPEN), Err(Unproven));
-    assert_eq!(led().offsets(1, 0, Past::Nothing), Ok(()));
+    assert_eq!(led().offsets(1, 0, LastTransaction::Nothing), Ok(()));
     assert_eq!(led().offsets(6, 0, ABORTED), Ok(()));
 }
 
 #[test]
 fn sequences_restart_after_an_abort_only_when_the_batch_is_repeated() {
-    let mut writers = Writers::default();
+    let mut writers = TxnWriters::default();
     assert_eq!(writers.batch(9, 0, 0, ABORTED), Err(Unproven));
     assert_eq!(writers.batch(9, 0, 0, ABORTED), Ok(()));
 }
 
 #[test]
 fn the_producers_own_write_contradicts_a_late_one_that_opened_its_transaction() {
-    let mut batches = Writers::default();
-    let mut offsets = Writers::default();
+    let mut batches = TxnWriters::default();
+    let mut offsets = TxnWriters::default();
     assert_eq!((batches.batch(1, 3, 1, ABORTED), offsets.offsets(1, 1, ABORTED)), (Ok(()), Ok(())));
     assert_eq!(offsets.offsets(1, 2, SUSPECT), Ok(()), "a second commit");
     for _retry in 0..2 {
@@ -98,7 +98,7 @@ fn the_producers_own_write_contradicts_a_late_one_that_opened_its_transaction() 
 
 #[test]
 fn a_new_leader_tells_the_producers_own_write_from_a_retry() {
-    let led = || Writers::since(Moment(5));
+    let led = || TxnWriters::since(Moment(5));
     assert_eq!(led().batch(6, 3, 2, SUSPECT), Err(Contradicted));
     assert_eq!(led().batch(6, 3, STORED, SUSPECT), Ok(()));
     assert_eq!(led().batch(6, 4, 2, SUSPECT), Ok(()), "the next batch");
@@ -110,10 +110,10 @@ fn a_new_leader_tells_the_producers_own_write_from_a_retry() {
 
 #[test]
 fn producers_are_bounded_and_idle_ones_dropped() {
-    let mut writers = Writers::default();
+    let mut writers = TxnWriters::default();
     let mut add = |id: usize, now_ms| {
         let producer = (ProducerId(id as i64), PRODUCER.1);
-        let result = writers.check(producer, write(1, Some(0)), Past::Nothing, || true, now_ms);
+        let result = writers.check(producer, write(1, Some(0)), LastTransaction::Nothing, || true, now_ms);
         assert_eq!(result, Ok(()));
         writers.count()
     };

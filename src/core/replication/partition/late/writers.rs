@@ -21,7 +21,7 @@ pub(in crate::partition) struct Write {
 
 /// What the log shows of the producer's latest transaction, in its current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::partition) enum Past {
+pub(in crate::partition) enum LastTransaction {
     Nothing,
     /// The transaction is open. If it may have followed an abort, `opening` is the first sequence
     /// of its first write.
@@ -37,7 +37,7 @@ pub(in crate::partition) enum Past {
 
 /// The producers that have lately committed offsets, or written in transaction version 1.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct Writers {
+pub(in crate::partition) struct TxnWriters {
     /// When the leadership began. What producers did before, they may have done on another node.
     since: Moment,
     by_id: BTreeMap<ProducerId, Writer>,
@@ -58,7 +58,7 @@ struct Writer {
     used_ms: i64,
 }
 
-impl Writers {
+impl TxnWriters {
     pub(in crate::partition) fn since(moment: Moment) -> Self {
         Self { since: moment, ..Self::default() }
     }
@@ -69,15 +69,15 @@ impl Writers {
         &mut self,
         producer: (ProducerId, ProducerEpoch),
         write: Write,
-        past: Past,
+        last_transaction: LastTransaction,
         differs: impl FnOnce() -> bool,
         now_ms: i64,
     ) -> Result<(), Late> {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
-        let follows_abort = matches!(past, Past::Aborted { .. });
+        let follows_abort = matches!(last_transaction, LastTransaction::Aborted { .. });
         // Sequences only reject a duplicate of a batch that another leader appended. They protect
         // neither a write after an abort nor an offset commit.
-        let may_have_missed = follows_abort || (sequence.is_none() && past != Past::Nothing);
+        let may_have_missed = follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
@@ -89,8 +89,8 @@ impl Writers {
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
         // A client reuses the sequence of a batch that it has abandoned. An offset commit has no
         // sequence, so it is compared if it comes on a newer connection.
-        if let Past::Open { opening: Some(first) } = past
-            && sequence.map_or(is_newer, |own| own == first)
+        if let LastTransaction::Open { opening: Some(first) } = last_transaction
+            && sequence.map_or(is_newer, |current| current == first)
             && !Mutant::LateRequestsTrusted.is_active()
             && differs()
         {
@@ -98,11 +98,11 @@ impl Writers {
         }
         // The log lets sequences restart after an abort, so it would take a copy of the first
         // batch.
-        if past == (Past::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
+        if last_transaction == (LastTransaction::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
             writer.challenge.before = Moment::NEVER;
         }
         writer.challenge.check(opened, confirmed, sequence.map_or(0, |sequence| sequence.0))?;
-        if !matches!(past, Past::Open { .. }) {
+        if !matches!(last_transaction, LastTransaction::Open { .. }) {
             writer.opener = Some(opened);
         } else if is_newer {
             writer.opener = None;
@@ -154,7 +154,7 @@ impl Writers {
             self.sweep(now_ms);
         }
         let opener = Some(Moment::default());
-        let fresh = || Writer {
+        let new_writer = || Writer {
             epoch,
             newest: Newest::default(),
             challenge,
@@ -162,9 +162,9 @@ impl Writers {
             aborted: None,
             used_ms: now_ms,
         };
-        let writer = self.by_id.entry(id).or_insert_with(fresh);
+        let writer = self.by_id.entry(id).or_insert_with(new_writer);
         if writer.epoch != epoch {
-            *writer = fresh();
+            *writer = new_writer();
         }
         writer.used_ms = now_ms;
         writer

@@ -5,7 +5,7 @@
 
 use super::session::Part;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
-use crate::partition::supply::{Supplied, Supply};
+use crate::partition::supply::{ResponseRecords, PartitionResponse};
 use bytes::Bytes;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::spawn;
@@ -72,12 +72,12 @@ impl Part {
         allowed: usize,
         wrap: impl FnOnce(Bytes) -> Bytes,
     ) -> Result<(), usize> {
-        let Ok(Supply::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
-        let (Supplied::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
+        let Ok(PartitionResponse::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
+        let (ResponseRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
             return Ok(());
         };
         match plan.execute_within(allowed, |plan| partition.integrity().read_for_replica(plan))? {
-            Ok(batches) => *records = Supplied::Ready([wrap(batches)].into()),
+            Ok(batches) => *records = ResponseRecords::Ready([wrap(batches)].into()),
             Err(error) => self.outcome = Err(error),
         }
         Ok(())

@@ -1,12 +1,12 @@
 //! The leader's side of replication: serves followers' fetch sessions (KIP-227).
 //!
 //! [`ReplicaServer::begin`] and [`ReplicaServer::poll`] are synchronous, for the simulator;
-//! [`ReplicaServer::fetch`] waits for news in between.
+//! [`ReplicaServer::fetch`] waits for changes in between.
 //!
 //! Invariants:
 //! - After a response for a partition, the next one either continues its records, or waits until
-//!   the follower has named the partition again. So nothing is sent twice.
-//! - A request that is not the next of its session ends that session: the follower then names
+//!   the follower has listed the partition again. So nothing is sent twice.
+//! - A request that is not the next of its session ends that session: the follower then lists
 //!   every partition (KIP-227), and none is silently left out.
 //! - Sessions, their partitions, and the bytes of one response are bounded.
 //!
@@ -17,7 +17,7 @@ pub(crate) mod ready;
 mod session;
 mod update;
 
-pub(crate) use ready::{Index, Ready};
+pub(crate) use ready::{Index, ReadyQueue};
 pub(crate) use update::{Batch, Update};
 
 use crate::limits::{
@@ -25,7 +25,7 @@ use crate::limits::{
     REPLICA_SESSION_PARTITIONS_MAX,
 };
 use crate::partition::Table;
-use crate::partition::supply::{Supplied, Supply};
+use crate::partition::supply::{ResponseRecords, PartitionResponse};
 use bytes::Bytes;
 use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
@@ -33,7 +33,7 @@ use purlin_base::env::clock::Clock;
 use purlin_base::env::{repoll, spawn, wakeups};
 use purlin_base::limits::METADATA_BROKERS_MAX;
 use purlin_base::types::memory::MemoryBudget;
-use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionId};
 use purlin_rpc::replica::{
     FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
     ReportPartition, ReportResponse,
@@ -54,7 +54,7 @@ pub struct ReplicaServer {
     clock: Arc<dyn Clock>,
     sessions: Mutex<Sessions>,
     /// Wakes the requests that arrived out of order, whenever a session has accepted one.
-    moved: Notify,
+    request_accepted: Notify,
     cold: ColdReads,
 }
 
@@ -68,15 +68,15 @@ struct Sessions {
 #[derive(Debug)]
 pub struct Fetching {
     session: Arc<Mutex<Session>>,
-    ready: Arc<Ready>,
-    turn: i32,
+    ready: Arc<ReadyQueue>,
+    session_epoch: i32,
     bytes_max: usize,
     deadline_ms: i64,
 }
 
-/// What is to be sent, before cold records are read.
+/// A response whose cold records have yet to be read.
 #[derive(Debug)]
-struct Gathered {
+struct UnsentResponse {
     session_id: i32,
     session_epoch: i32,
     parts: Vec<Part>,
@@ -89,7 +89,7 @@ impl Fetching {
         self.deadline_ms
     }
 
-    /// When there may be a response although nothing else happens.
+    /// The time at which a response may be due without any other event.
     #[must_use]
     pub fn wakes_at_ms(&self) -> i64 {
         self.ready.due_at_ms().unwrap_or(i64::MAX).min(self.deadline_ms)
@@ -112,8 +112,8 @@ impl ReplicaServer {
     /// As [`Self::new`], with the memory for large batches that `budget` allows.
     pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
         let sessions = Mutex::default();
-        let moved = Notify::new();
-        Arc::new(Self { table, clock, sessions, moved, cold: ColdReads::new(budget) })
+        let request_accepted = Notify::new();
+        Arc::new(Self { table, clock, sessions, request_accepted, cold: ColdReads::new(budget) })
     }
 
     /// Applies a request to its session. `caller` is the authenticated sender.
@@ -126,36 +126,36 @@ impl ReplicaServer {
         }
         let now_ms = self.clock.monotonic_ms();
         let session = self.session_of(&request, now_ms)?;
-        let mut held = lock(&session);
-        held.used_ms = now_ms;
+        let mut locked = lock(&session);
+        locked.used_ms = now_ms;
 
-        held.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
+        locked.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
         for key in request.forgotten {
-            held.forget(key);
+            locked.forget(key);
         }
         // The follower's flushed offsets may commit many partitions.
-        let was_response_small = held.was_response_small();
-        let name_all = || {
+        let was_response_small = locked.was_response_small();
+        let list_all = || {
             request.partitions.into_iter().all(|requested| {
-                held.name(requested, request.session_id == 0, &self.table, now_ms);
-                held.len() <= REPLICA_SESSION_PARTITIONS_MAX
+                locked.list_partition(requested, request.session_id == 0, &self.table, now_ms);
+                locked.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
         };
-        if !repoll::in_line(was_response_small, || wakeups::together(name_all)) {
-            held.closed = true;
+        if !repoll::in_line(was_response_small, || wakeups::together(list_all)) {
+            locked.closed = true;
             return Err(ReplicaError::Busy);
         }
-        held.enqueue(request.session_epoch);
-        let ready = Arc::clone(&held.ready);
-        drop(held);
+        locked.enqueue(request.session_epoch);
+        let ready = Arc::clone(&locked.ready);
+        drop(locked);
         // The requests that wait in this session may have to give way to this one.
         ready.notify.notify_waiters();
-        self.moved.notify_waiters();
+        self.request_accepted.notify_waiters();
         let wait_ms = request.wait_ms_max.min(REPLICA_FETCH_WAIT_MS_MAX);
         Ok(Fetching {
             session,
             ready,
-            turn: request.session_epoch,
+            session_epoch: request.session_epoch,
             bytes_max: request.bytes_max.min(REPLICA_FETCH_BYTES_MAX) as usize,
             deadline_ms: now_ms.saturating_add(i64::from(wait_ms)),
         })
@@ -184,59 +184,59 @@ impl ReplicaServer {
         let Some(session) = sessions.by_replica.get(&request.replica).cloned() else {
             return Err(ReplicaError::SessionNotFound);
         };
-        let held = lock(&session);
-        if held.id != request.session_id || held.broker_epoch != request.broker_epoch || held.closed
+        let locked = lock(&session);
+        if locked.id != request.session_id || locked.broker_epoch != request.broker_epoch || locked.closed
         {
             return Err(ReplicaError::SessionNotFound);
         }
-        if held.next_epoch != request.session_epoch {
-            drop(held);
+        if locked.next_epoch != request.session_epoch {
+            drop(locked);
             sessions.by_replica.remove(&request.replica);
             close(&session);
             return Err(ReplicaError::SessionEpoch);
         }
-        drop(held);
+        drop(locked);
         Ok(session)
     }
 
-    /// The response, if there is news, the wait is over, or a later request has displaced this one.
-    /// May wait for the disk.
+    /// The response, if a partition has changed, the wait is over, or a later request has displaced
+    /// this one. May wait for the disk.
     pub fn poll(&self, fetching: &Fetching) -> Option<FetchResponse> {
         match self.gather(fetching)? {
-            Ok(mut gathered) => {
-                for part in &mut gathered.parts {
+            Ok(mut unsent) => {
+                for part in &mut unsent.parts {
                     let _ = part.load(usize::MAX, std::convert::identity);
                 }
-                Some(gathered.finish())
+                Some(unsent.finish())
             }
             Err(error) => Some(FetchResponse::refused(error)),
         }
     }
 
-    fn gather(&self, fetching: &Fetching) -> Option<Result<Gathered, ReplicaError>> {
+    fn gather(&self, fetching: &Fetching) -> Option<Result<UnsentResponse, ReplicaError>> {
         let now_ms = self.clock.monotonic_ms();
         let mut session = lock(&fetching.session);
         if session.closed {
             return Some(Err(ReplicaError::SessionNotFound));
         }
         let session_id = session.id;
-        let session_epoch = fetching.turn;
-        let index = session.index_of(fetching.turn);
-        let late = now_ms >= fetching.deadline_ms;
+        let session_epoch = fetching.session_epoch;
+        let index = session.index_of(fetching.session_epoch);
+        let is_expired = now_ms >= fetching.deadline_ms;
         let parts = match index {
-            Some(0) => session.gather(now_ms, fetching.bytes_max, late),
+            Some(0) => session.gather(now_ms, fetching.bytes_max, is_expired),
             _ => Vec::new(),
         };
-        if index.is_some() && !late && parts.is_empty() {
+        if index.is_some() && !is_expired && parts.is_empty() {
             return None;
         }
-        session.dequeue(fetching.turn);
-        Some(Ok(Gathered { session_id, session_epoch, parts }))
+        session.dequeue(fetching.session_epoch);
+        Some(Ok(UnsentResponse { session_id, session_epoch, parts }))
     }
 
-    /// Serves a request, once there is news.
+    /// Serves a request, once a partition has changed or the wait is over.
     pub async fn fetch(&self, caller: NodeId, request: FetchRequest) -> FetchResponse {
-        if self.is_early(&request) {
+        if self.is_out_of_order(&request) {
             Box::pin(self.wait_for_turn(&request)).await;
         }
         let fetching = match self.begin(caller, request) {
@@ -246,23 +246,23 @@ impl ReplicaServer {
         let mut timer = std::pin::pin!(None);
         let mut wakes_at_ms = None;
         loop {
-            let news = fetching.ready.notify.notified();
-            tokio::pin!(news);
-            news.as_mut().enable();
+            let notified = fetching.ready.notify.notified();
+            tokio::pin!(notified);
+            notified.as_mut().enable();
             match self.gather(&fetching) {
-                Some(Ok(gathered)) if gathered.parts.iter().any(Part::is_cold) => {
-                    let Gathered { session_id, session_epoch, parts } = gathered;
+                Some(Ok(unsent)) if unsent.parts.iter().any(Part::is_cold) => {
+                    let UnsentResponse { session_id, session_epoch, parts } = unsent;
                     let next_turn = || lock(&fetching.session).next_turn();
                     return match Box::pin(self.cold.load(parts, next_turn)).await {
-                        Some(parts) => Gathered { session_id, session_epoch, parts }.finish(),
+                        Some(parts) => UnsentResponse { session_id, session_epoch, parts }.finish(),
                         None => FetchResponse::refused(ReplicaError::Busy),
                     };
                 }
-                Some(Ok(gathered)) => return gathered.finish(),
+                Some(Ok(unsent)) => return unsent.finish(),
                 Some(Err(error)) => return FetchResponse::refused(error),
                 None => {}
             }
-            let is_first = lock(&fetching.session).index_of(fetching.turn) == Some(0);
+            let is_first = lock(&fetching.session).index_of(fetching.session_epoch) == Some(0);
             let at_ms = if is_first { fetching.wakes_at_ms() } else { fetching.deadline_ms };
             if wakes_at_ms.is_none_or(|set_ms| at_ms < set_ms) {
                 let wait_ms = at_ms.saturating_sub(self.clock.monotonic_ms()).max(1);
@@ -271,7 +271,7 @@ impl ReplicaServer {
             }
             tokio::select! {
                 biased;
-                () = news => {}
+                () = notified => {}
                 _ = OptionFuture::from(timer.as_mut().as_pin_mut()) => wakes_at_ms = None,
             }
         }
@@ -292,20 +292,20 @@ impl ReplicaServer {
         let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX / 10);
         let in_turn = async {
             loop {
-                let moved = self.moved.notified();
-                tokio::pin!(moved);
-                moved.as_mut().enable();
-                if !self.is_early(request) {
+                let request_accepted = self.request_accepted.notified();
+                tokio::pin!(request_accepted);
+                request_accepted.as_mut().enable();
+                if !self.is_out_of_order(request) {
                     return;
                 }
-                moved.await;
+                request_accepted.await;
             }
         };
         // If the previous request was lost, this one has the wrong epoch, which ends the session.
         let _ = tokio::time::timeout(timeout, in_turn).await;
     }
 
-    fn is_early(&self, request: &FetchRequest) -> bool {
+    fn is_out_of_order(&self, request: &FetchRequest) -> bool {
         let session = lock(&self.sessions).by_replica.get(&request.replica).cloned();
         request.session_id != 0
             && session.is_some_and(|session| {
@@ -321,8 +321,8 @@ impl ReplicaServer {
             let error = Some(ReplicaError::NotReplica);
             return ReportResponse { error, failed: Vec::new() };
         }
-        let take = |entry: &ReportPartition| {
-            let taken = match self.table.by_id(entry.topic_id, entry.partition) {
+        let apply_entry = |entry: &ReportPartition| {
+            let result = match self.table.by_id(entry.topic_id, entry.partition) {
                 Some(partition) => partition.followers().report_from_replica(
                     report.replica,
                     report.broker_epoch,
@@ -330,9 +330,9 @@ impl ReplicaServer {
                 ),
                 None => Err(ReplicaError::UnknownPartition),
             };
-            Some((entry.topic_id, entry.partition, taken.err()?))
+            Some((entry.topic_id, entry.partition, result.err()?))
         };
-        let failed = wakeups::together(|| report.partitions.iter().filter_map(take).collect());
+        let failed = wakeups::together(|| report.partitions.iter().filter_map(apply_entry).collect());
         ReportResponse { error: None, failed }
     }
 
@@ -342,8 +342,8 @@ impl ReplicaServer {
     /// # Errors
     /// Why this node cannot supply the range.
     pub async fn read_range(&self, request: RangeRequest) -> Result<Bytes, ReplicaError> {
-        let known = self.table.by_id(request.topic_id, request.partition);
-        let partition = known.ok_or(ReplicaError::UnknownPartition)?;
+        let local = self.table.by_id(request.topic_id, request.partition);
+        let partition = local.ok_or(ReplicaError::UnknownPartition)?;
         let read = spawn::blocking("range read", move || partition.repairs().read_range(&request));
         read.await.unwrap_or(Err(ReplicaError::Busy))
     }
@@ -383,13 +383,13 @@ impl Sessions {
     }
 }
 
-impl Gathered {
+impl UnsentResponse {
     /// Puts the response together, once cold records are read.
     fn finish(mut self) -> FetchResponse {
         let mut records = Vec::with_capacity(self.parts.len());
         let mut partitions = Vec::with_capacity(self.parts.len());
         for part in &mut self.parts {
-            let (topic_id, partition) = part.key;
+            let PartitionId { topic_id, partition } = part.key;
             let outcome = part.finish(&mut records);
             partitions.push(FetchedPartition { topic_id, partition, outcome });
         }
@@ -402,25 +402,25 @@ impl Gathered {
 impl Part {
     /// Builds the part's row of the response, and moves its bytes to the end of `raw`.
     fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
-        let seed = self.seed.as_mut_slice();
+        let producer_snapshot = self.producer_snapshot.as_mut_slice();
         let (high_watermark, log_start, diverging, spared_above, chunks) = match self.outcome {
-            Ok(Supply::Records {
+            Ok(PartitionResponse::Records {
                 high_watermark,
                 log_start,
                 spared_above,
                 ref mut records,
                 ..
             }) => {
-                let Supplied::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
+                let ResponseRecords::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
                 (high_watermark, log_start, None, spared_above, chunks.as_mut_slice())
             }
-            Ok(Supply::Diverging { high_watermark, log_start, epoch, end }) => {
-                (high_watermark, log_start, Some((epoch, end)), None, seed)
+            Ok(PartitionResponse::Diverging { high_watermark, log_start, epoch, end }) => {
+                (high_watermark, log_start, Some((epoch, end)), None, producer_snapshot)
             }
             // An error cannot carry the producer snapshot, so this is sent as a divergence without
             // an epoch.
-            Err(ReplicaError::OffsetOutOfRange { start, end }) if !seed.is_empty() => {
-                (start, start, Some((LeaderEpoch::NONE, end)), None, seed)
+            Err(ReplicaError::OffsetOutOfRange { start, end }) if !producer_snapshot.is_empty() => {
+                (start, start, Some((LeaderEpoch::NONE, end)), None, producer_snapshot)
             }
             Err(error) => return Err(error),
         };

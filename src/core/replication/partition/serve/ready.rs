@@ -16,7 +16,7 @@ pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 /// The partitions of one session that have something for its follower. Bounded by the session's
 /// partitions: each is in at most once.
 #[derive(Debug, Default)]
-pub(crate) struct Ready {
+pub(crate) struct ReadyQueue {
     queue: Mutex<Queue>,
     pub(super) notify: Notify,
 }
@@ -27,19 +27,19 @@ pub(crate) type Index = usize;
 /// The most bytes of batches that one session queues. Further batches are read from their logs.
 const UPDATE_BYTES_MAX: usize = REPLICA_PARTITION_BYTES_MAX;
 
-/// A partition with news, and the news itself if the partition need not be asked.
-pub(super) type Due = (Index, Option<Update>);
+/// A changed partition, with its update if that saves reading from the partition.
+pub(super) type DuePartition = (Index, Option<Update>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The partitions whose news cannot wait, in the order of their turn.
+    /// The partitions whose changes must be sent at once, in the order in which they are served.
     urgent: VecDeque<Index>,
     /// Whether `urgent` has more than acknowledgements, which need no response.
     has_response: bool,
-    /// The partitions in which only a watermark has moved, which briefly waits for a response to
-    /// join. Those that have become urgent since are skipped.
-    quiet: Vec<Index>,
-    quiet_since_ms: Option<i64>,
+    /// The partitions in which only a watermark has moved, which waits briefly to be sent with
+    /// another response. Those that have become urgent since are skipped.
+    deferred: Vec<Index>,
+    deferred_since_ms: Option<i64>,
     by_index: Vec<Entry>,
     /// The total size of the batches in `by_index`.
     update_bytes: usize,
@@ -47,7 +47,7 @@ struct Queue {
 
 #[derive(Debug, Default)]
 struct Entry {
-    news: Urgency,
+    urgency: Urgency,
     update: Option<Update>,
 }
 
@@ -55,40 +55,41 @@ struct Entry {
 enum Urgency {
     #[default]
     None,
-    Quiet,
+    Deferred,
     Urgent,
 }
 
 impl Queue {
-    /// Raises the urgency of a partition's news to `news`. Returns whether it was lower.
-    fn raise(&mut self, index: Index, news: Urgency, update: Option<&Update>) -> bool {
+    /// Raises the urgency of a partition's changes to `urgency`. Returns whether it was lower.
+    fn raise(&mut self, index: Index, urgency: Urgency, update: Option<&Update>) -> bool {
         if index >= self.by_index.len() {
             self.by_index.resize_with(index + 1, Entry::default);
         }
         let entry = &mut self.by_index[index];
-        let before = entry.news;
-        let known = entry.update.take();
-        self.update_bytes -= known.as_ref().map_or(0, Update::bytes);
-        let update = match (known, update) {
-            (Some(known), Some(update)) => known.merged(update),
+        let before = entry.urgency;
+        let previous = entry.update.take();
+        self.update_bytes -= previous.as_ref().map_or(0, Update::bytes);
+        let update = match (previous, update) {
+            (Some(previous), Some(update)) => previous.merged(update),
             (None, update) if before == Urgency::None => update.cloned(),
             _ => None,
         };
         let update = update.filter(|update| self.update_bytes + update.bytes() <= UPDATE_BYTES_MAX);
         self.update_bytes += update.as_ref().map_or(0, Update::bytes);
-        *entry = Entry { news: before.max(news), update };
-        before < news
+        *entry = Entry { urgency: before.max(urgency), update };
+        before < urgency
     }
 }
 
-impl Wake for Ready {
+impl Wake for ReadyQueue {
     fn wake(self: Arc<Self>) {
         self.notify.notify_waiters();
     }
 }
 
-impl Ready {
-    /// Queues a partition that has news. The clock is read only for the first news that can wait.
+impl ReadyQueue {
+    /// Queues a partition that has changed. The clock is read only for the first change that can
+    /// wait.
     pub(crate) fn push(
         self: &Arc<Self>,
         index: Index,
@@ -99,15 +100,15 @@ impl Ready {
         let first = {
             let mut queue = self.queue.lock();
             queue.has_response |= at_once;
-            if !queue.raise(index, if at_once { Urgency::Urgent } else { Urgency::Quiet }, update) {
+            if !queue.raise(index, if at_once { Urgency::Urgent } else { Urgency::Deferred }, update) {
                 false
             } else if at_once {
                 queue.urgent.push_back(index);
                 queue.urgent.len() == 1
             } else {
-                queue.quiet.push(index);
-                queue.quiet_since_ms.get_or_insert_with(now_ms);
-                queue.quiet.len() == 1
+                queue.deferred.push(index);
+                queue.deferred_since_ms.get_or_insert_with(now_ms);
+                queue.deferred.len() == 1
             }
         };
         if first {
@@ -138,41 +139,42 @@ impl Ready {
     }
 
     /// Takes the partitions that are due at `now_ms`, in order. Those with only a new watermark are
-    /// included if a response is due anyway, if they have waited long enough, or with `quiet_too`.
-    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Due>) {
+    /// included if a response is due anyway, if they have waited long enough, or with
+    /// `include_deferred`.
+    pub(super) fn take(&self, now_ms: i64, include_deferred: bool, taken: &mut Vec<DuePartition>) {
         let mut queue = self.queue.lock();
         let due = queue
-            .quiet_since_ms
+            .deferred_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let Queue { urgent, has_response, quiet, quiet_since_ms, by_index, update_bytes } =
+        let Queue { urgent, has_response, deferred, deferred_since_ms, by_index, update_bytes } =
             &mut *queue;
         let mut take = |at: Index| {
-            let Entry { news, update } = std::mem::take(&mut by_index[at]);
+            let Entry { urgency, update } = std::mem::take(&mut by_index[at]);
             *update_bytes -= update.as_ref().map_or(0, Update::bytes);
-            (news != Urgency::None).then_some((at, update))
+            (urgency != Urgency::None).then_some((at, update))
         };
         let has_urgent = !urgent.is_empty();
         if has_urgent {
             taken.extend(urgent.drain(..).filter_map(&mut take));
         }
-        if std::mem::take(has_response) || due || quiet_too {
-            taken.extend(quiet.drain(..).filter_map(take));
+        if std::mem::take(has_response) || due || include_deferred {
+            taken.extend(deferred.drain(..).filter_map(take));
         } else if has_urgent {
-            quiet.retain(|at| by_index[*at].news == Urgency::Quiet);
+            deferred.retain(|at| by_index[*at].urgency == Urgency::Deferred);
         }
-        if quiet.is_empty() {
-            *quiet_since_ms = None;
+        if deferred.is_empty() {
+            *deferred_since_ms = None;
         }
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_changes(&self) -> bool {
         let queue = self.queue.lock();
-        !queue.urgent.is_empty() || queue.quiet_since_ms.is_some()
+        !queue.urgent.is_empty() || queue.deferred_since_ms.is_some()
     }
 
     /// When waiting watermarks are due.
     pub(super) fn due_at_ms(&self) -> Option<i64> {
-        Some(self.queue.lock().quiet_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
+        Some(self.queue.lock().deferred_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
     }
 }
 
@@ -182,15 +184,15 @@ mod tests {
     use crate::partition::serve::Batch;
     use purlin_base::types::{LeaderEpoch, Offset};
 
-    fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Index> {
+    fn take(ready: &ReadyQueue, now_ms: i64, include_deferred: bool) -> Vec<Index> {
         let mut keys = Vec::new();
-        ready.take(now_ms, quiet_too, &mut keys);
+        ready.take(now_ms, include_deferred, &mut keys);
         keys.into_iter().map(|(index, _)| index).collect()
     }
 
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
-        let ready = Arc::new(Ready::default());
+        let ready = Arc::new(ReadyQueue::default());
         ready.push(1, false, None, || 100);
         assert!(take(&ready, 100, false).is_empty());
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
@@ -205,7 +207,7 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_neither_sends_nor_delays_the_watermarks_of_others() {
-        let ready = Arc::new(Ready::default());
+        let ready = Arc::new(ReadyQueue::default());
         ready.push(1, false, None, || 100);
         ready.push(2, false, None, || 100);
         ready.push_acknowledged(2);
@@ -216,7 +218,7 @@ mod tests {
         ready.push_acknowledged(2);
         ready.push(2, true, None, || 200);
         assert_eq!(take(&ready, 200, false), [2, 1], "it has records too");
-        assert!(!ready.has_news());
+        assert!(!ready.has_changes());
     }
 
     #[test]
@@ -231,7 +233,7 @@ mod tests {
                 bytes: vec![0; n].into(),
             }),
         };
-        let ready = Arc::new(Ready::default());
+        let ready = Arc::new(ReadyQueue::default());
         let mut taken = Vec::new();
         let pushes = [
             (0, Some(update(4, Some(10)))),
@@ -250,7 +252,7 @@ mod tests {
 
     #[test]
     fn each_is_in_once_and_what_was_put_back_goes_first() {
-        let ready = Arc::new(Ready::default());
+        let ready = Arc::new(ReadyQueue::default());
         for _ in 0..3 {
             ready.push(1, true, None, || 0);
             ready.push(2, true, None, || 0);

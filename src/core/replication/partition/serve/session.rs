@@ -1,19 +1,18 @@
 //! The leader's state of one follower's fetch session: the position that the follower requested for
 //! each partition, and what was sent. Requests and responses can therefore omit what is unchanged.
 
-use super::ready::Due;
-use super::{Index, Ready, Update};
+use super::ready::DuePartition;
+use super::{Index, ReadyQueue, Update};
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
-use crate::partition::key::Key;
-use crate::partition::supply::{Supplied, Supply};
+use crate::partition::supply::{ResponseRecords, PartitionResponse};
 use crate::partition::watch::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
 use crate::replica::short::CommitInput;
 use purlin_base::env::wakeups;
-use purlin_base::types::{BrokerEpoch, NodeId, Offset};
+use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionId};
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use purlin_rpc::replica::{FetchPartition, ReplicaError};
 use rustc_hash::FxHashMap;
@@ -34,7 +33,7 @@ struct SessionPartition {
     reported: (Offset, Offset),
     /// Whether the partition has seen the requested position.
     counted: bool,
-    /// Whether a response was sent. The follower must then name the partition again to get more.
+    /// Whether a response was sent. The follower must then list the partition again to get more.
     responded: bool,
     /// Where the next records begin, once the follower has acknowledged it. From then on, the
     /// follower takes only records that continue its log, so they can be sent ahead.
@@ -56,13 +55,13 @@ impl SessionPartition {
 
     /// Where the next records begin, if the follower is in sync, its position is counted, and no
     /// response awaits its acknowledgement.
-    fn steady_cursor(&self) -> Option<Offset> {
+    fn streaming_cursor(&self) -> Option<Offset> {
         self.cursor.filter(|_| self.is_needed && self.counted && !self.responded)
     }
 
     /// Whether `requested` says nothing but that more of what was sent has arrived, or is flushed.
     fn is_only_acknowledged(&self, requested: &FetchPartition) -> bool {
-        self.steady_cursor().is_some_and(|cursor| requested.end <= cursor)
+        self.streaming_cursor().is_some_and(|cursor| requested.end <= cursor)
             && requested.leader_epoch == self.requested.leader_epoch
             && requested.log_start == self.requested.log_start
             && requested.log_start == self.reported.1
@@ -75,9 +74,9 @@ impl SessionPartition {
 
     /// The fast path: builds the partition's response from `update` alone, if that continues what
     /// was sent and fits in `bytes_max`.
-    fn supply(&self, update: Update, bytes_max: usize) -> Option<Supply> {
+    fn partition_response(&self, update: Update, bytes_max: usize) -> Option<PartitionResponse> {
         let cursor =
-            self.steady_cursor().filter(|_| update.epoch == self.requested.leader_epoch)?;
+            self.streaming_cursor().filter(|_| update.epoch == self.requested.leader_epoch)?;
         let (log_end, chunks) = match update.batch {
             None => (cursor, SmallVec::new()),
             Some(batch) if batch.base == cursor && batch.bytes.len() <= bytes_max => {
@@ -85,13 +84,13 @@ impl SessionPartition {
             }
             Some(_) => return None,
         };
-        Some(Supply::Records {
+        Some(PartitionResponse::Records {
             // Updates may overtake one another.
             high_watermark: update.high_watermark.max(self.reported.0),
             log_start: update.log_start,
             log_end,
             spared_above: None,
-            records: Supplied::Ready(chunks),
+            records: ResponseRecords::Ready(chunks),
         })
     }
 }
@@ -99,14 +98,14 @@ impl SessionPartition {
 /// What a partition has for the follower; cold records are still to be read.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) key: Key,
+    pub(super) key: PartitionId,
     index: Option<Index>,
     /// The partition to read from. It is set only if the records are cold.
     pub(super) partition: Option<Arc<Partition>>,
-    pub(super) outcome: Result<Supply, ReplicaError>,
+    pub(super) outcome: Result<PartitionResponse, ReplicaError>,
     /// The snapshot of producer state, for a follower that may have to restart its log at the
     /// leader's local start.
-    pub(super) seed: Option<bytes::Bytes>,
+    pub(super) producer_snapshot: Option<bytes::Bytes>,
 }
 
 impl Part {
@@ -115,8 +114,8 @@ impl Part {
     }
 }
 
-fn is_cold(outcome: &Result<Supply, ReplicaError>) -> bool {
-    matches!(outcome, Ok(Supply::Records { records: Supplied::Cold(_), .. }))
+fn is_cold(outcome: &Result<PartitionResponse, ReplicaError>) -> bool {
+    matches!(outcome, Ok(PartitionResponse::Records { records: ResponseRecords::Cold(_), .. }))
 }
 
 /// One follower's session.
@@ -127,19 +126,19 @@ pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     /// The session epoch that the next request must have.
     pub(super) next_epoch: i32,
-    /// The session epochs of the waiting requests. The first gets the news. A request that is no
+    /// The session epochs of the waiting requests. The first gets the changes. A request that is no
     /// longer listed gets an empty response at once.
     waiting: VecDeque<i32>,
     pub(super) closed: bool,
     pub(super) used_ms: i64,
-    pub(super) ready: Arc<Ready>,
+    pub(super) ready: Arc<ReadyQueue>,
     partitions: Slab<SessionPartition>,
     /// The keys' indexes in `partitions`. Only the rows of a request are looked up here.
-    indexes: FxHashMap<Key, Index>,
+    indexes: FxHashMap<PartitionId, Index>,
     /// This list is empty between rounds, which reuse its memory.
-    due: Vec<Due>,
-    /// The partitions that the follower named and that were refused.
-    missing: Vec<Part>,
+    due: Vec<DuePartition>,
+    /// The partitions that the follower listed and that were refused.
+    refused_parts: Vec<Part>,
     turns: usize,
     /// The size of the last response that had records.
     sent_bytes: usize,
@@ -159,7 +158,7 @@ impl Session {
             ready: Arc::default(),
             partitions: Slab::new(),
             indexes: FxHashMap::default(),
-            missing: Vec::new(),
+            refused_parts: Vec::new(),
             turns: 0,
             sent_bytes: 0,
         }
@@ -180,13 +179,13 @@ impl Session {
         self.partitions.len()
     }
 
-    pub(super) fn forget(&mut self, key: Key) {
+    pub(super) fn forget(&mut self, key: PartitionId) {
         if let Some(index) = self.indexes.remove(&key) {
             self.partitions.remove(index);
         }
     }
 
-    /// Queues a request, after its partitions were named.
+    /// Queues a request, after its partitions were listed.
     pub(super) fn enqueue(&mut self, epoch: i32) {
         if self.waiting.len() >= REPLICA_PIPELINE_DEPTH {
             self.waiting.pop_front();
@@ -198,44 +197,44 @@ impl Session {
         self.waiting.iter().position(|waiting| *waiting == epoch)
     }
 
-    /// Removes a request from the queue, and wakes the next one if news is left.
+    /// Removes a request from the queue, and wakes the next one if changes are left.
     pub(super) fn dequeue(&mut self, epoch: i32) {
         self.waiting.retain(|waiting| *waiting != epoch);
-        if !self.waiting.is_empty() && self.ready.has_news() {
+        if !self.waiting.is_empty() && self.ready.has_changes() {
             self.ready.notify.notify_waiters();
         }
     }
 
     /// Applies the follower's position in one partition. `is_first` says whether the request is the
     /// first of its session.
-    pub(super) fn name(
+    pub(super) fn list_partition(
         &mut self,
         requested: FetchPartition,
         is_first: bool,
         table: &Table,
         now_ms: i64,
     ) {
-        let key = (requested.topic_id, requested.partition);
+        let key = PartitionId::new(requested.topic_id, requested.partition);
         if let Some(&index) = self.indexes.get(&key) {
-            let held = &mut self.partitions[index];
-            let is_acknowledgement = held.is_only_acknowledged(&requested);
+            let entry = &mut self.partitions[index];
+            let is_acknowledgement = entry.is_only_acknowledged(&requested);
             let flushed = requested.flushed;
-            held.acknowledge(requested);
-            let claim = held.claim(self.replica, self.broker_epoch);
-            held.counted = is_acknowledgement
-                && held.partition.followers().count_acknowledgement(CommitInput::Fetched {
+            entry.acknowledge(requested);
+            let claim = entry.claim(self.replica, self.broker_epoch);
+            entry.counted = is_acknowledgement
+                && entry.partition.followers().count_acknowledgement(CommitInput::Fetched {
                     claim,
                     flushed,
                     now_ms,
                 });
-            if !held.counted {
+            if !entry.counted {
                 self.ready.push_acknowledged(index);
             }
             return;
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
-        let partition = match table.by_id(key.0, key.1) {
+        let partition = match table.by_id(key.topic_id, key.partition) {
             None => Err(ReplicaError::UnknownPartition),
             // Only a session's first request can be a delayed old one. Its low position would look
             // as if the follower had lost records.
@@ -251,7 +250,7 @@ impl Session {
             Ok(partition) => partition,
             Err(error) => {
                 let outcome = Err(error);
-                self.missing.push(Part { key, index: None, partition: None, outcome, seed: None });
+                self.refused_parts.push(Part { key, index: None, partition: None, outcome, producer_snapshot: None });
                 return;
             }
         };
@@ -273,9 +272,9 @@ impl Session {
 
     /// Collects the parts of a response of about `bytes_max`. Partitions whose producers may be
     /// waiting for this follower come first, and then those in which it lags.
-    pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, quiet_too: bool) -> Vec<Part> {
-        let mut parts = std::mem::take(&mut self.missing);
-        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut self.due);
+    pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, include_deferred: bool) -> Vec<Part> {
+        let mut parts = std::mem::take(&mut self.refused_parts);
+        self.ready.take(now_ms, include_deferred || !parts.is_empty(), &mut self.due);
         if !self.due.is_empty() {
             // The follower's flushed offsets may commit many partitions.
             wakeups::together(|| self.plan_due_parts(now_ms, bytes_max, &mut parts));
@@ -286,23 +285,23 @@ impl Session {
     fn plan_due_parts(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
         let mut due = std::mem::take(&mut self.due);
         let mut behind = Vec::new();
-        let mut left = Vec::new();
+        let mut postponed = Vec::new();
         due.retain(|(index, _)| {
-            let Some(held) = self.partitions.get(*index) else { return false };
+            let Some(entry) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
-            let is_live =
-                held.cursor.is_some() || held.partition.followers().counts_replica(self.replica);
-            if !is_live {
+            let is_in_sync =
+                entry.cursor.is_some() || entry.partition.followers().counts_replica(self.replica);
+            if !is_in_sync {
                 behind.push(((*index, None), true));
             }
-            is_live
+            is_in_sync
         });
         let mut budget = ReplicaFetchBudget::new(bytes_max);
         let count = due.len().min(PARTS_AHEAD_MAX);
         for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
             match self.plan_part((index, update), is_behind, &mut budget, now_ms) {
                 PartPlan::Nothing => {}
-                PartPlan::Later => left.push(index),
+                PartPlan::Later => postponed.push(index),
                 PartPlan::Part(part) => {
                     parts.reserve_exact(count.saturating_sub(parts.len()));
                     parts.push(part);
@@ -310,103 +309,103 @@ impl Session {
             }
         }
         self.due = due;
-        if budget.all < bytes_max {
-            self.sent_bytes = bytes_max - budget.all;
+        if budget.total < bytes_max {
+            self.sent_bytes = bytes_max - budget.total;
         }
         // Later responses would overtake one that waits for the disk.
         if !parts.iter().any(Part::is_cold) {
-            left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
+            postponed.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
         }
-        self.ready.put_back(left);
+        self.ready.put_back(postponed);
     }
 
     /// Lets a partition continue after `part`. Returns its index if it has more records already.
     fn move_cursor(&mut self, part: &Part) -> Option<Index> {
-        let Ok(Supply::Records { records: Supplied::Ready(chunks), log_end, .. }) = &part.outcome
+        let Ok(PartitionResponse::Records { records: ResponseRecords::Ready(chunks), log_end, .. }) = &part.outcome
         else {
             return None;
         };
         let end = next_offset(chunks.last()?)?;
-        let held =
+        let entry =
             self.partitions.get_mut(part.index?).filter(|partition| partition.cursor.is_some())?;
-        (held.cursor, held.responded) = (Some(end), false);
+        (entry.cursor, entry.responded) = (Some(end), false);
         part.index.filter(|_| end < *log_end)
     }
 
     /// Decides what one partition adds to the response, and charges that to `budget`.
     fn plan_part(
         &mut self,
-        (index, update): Due,
+        (index, update): DuePartition,
         is_behind: bool,
         budget: &mut ReplicaFetchBudget,
         now_ms: i64,
     ) -> PartPlan {
         let replica = self.replica;
         let broker_epoch = self.broker_epoch;
-        let held = &mut self.partitions[index];
-        let is_acknowledged = held.cursor.is_some() && !held.counted;
-        if held.responded && !is_acknowledged {
+        let entry = &mut self.partitions[index];
+        let is_acknowledged = entry.cursor.is_some() && !entry.counted;
+        if entry.responded && !is_acknowledged {
             return PartPlan::Nothing;
         }
-        let partition_bytes_max = budget.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
-        let requested = &held.requested;
+        let partition_bytes_max = budget.remaining(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
+        let requested = &entry.requested;
         let fetch = ReplicaFetch {
-            claim: held.claim(replica, broker_epoch),
+            claim: entry.claim(replica, broker_epoch),
             flushed: requested.flushed,
             log_start: requested.log_start,
             bytes_max: partition_bytes_max,
-            at_least_one: budget.takes_any(is_behind),
-            fresh: !held.counted,
+            at_least_one: budget.allows_oversized_batch(is_behind),
+            fresh: !entry.counted,
         };
-        let from = (!held.responded).then(|| held.cursor.unwrap_or(requested.end));
-        let outcome = match update.and_then(|update| held.supply(update, partition_bytes_max)) {
-            Some(supply) => Ok(supply),
-            None => held.partition.followers().fetch_from(&fetch, from, now_ms),
+        let from = (!entry.responded).then(|| entry.cursor.unwrap_or(requested.end));
+        let outcome = match update.and_then(|update| entry.partition_response(update, partition_bytes_max)) {
+            Some(partition_response) => Ok(partition_response),
+            None => entry.partition.followers().fetch_from(&fetch, from, now_ms),
         };
-        held.is_needed = matches!(outcome, Ok(Supply::Records { spared_above: None, .. }));
+        entry.is_needed = matches!(outcome, Ok(PartitionResponse::Records { spared_above: None, .. }));
         if outcome.is_ok() {
-            held.counted = true;
+            entry.counted = true;
         }
-        let seed = match outcome {
-            Ok(Supply::Diverging { log_start, .. }) => held.partition.followers().seed(log_start),
+        let producer_snapshot = match outcome {
+            Ok(PartitionResponse::Diverging { log_start, .. }) => entry.partition.followers().producer_snapshot(log_start),
             Err(ReplicaError::OffsetOutOfRange { start, .. }) if fetch.claim.end < start => {
-                held.partition.followers().seed(start)
+                entry.partition.followers().producer_snapshot(start)
             }
             _ => None,
         };
-        if let Some(seed) = &seed {
-            if seed.len() > partition_bytes_max && !fetch.at_least_one {
+        if let Some(producer_snapshot) = &producer_snapshot {
+            if producer_snapshot.len() > partition_bytes_max && !fetch.at_least_one {
                 return PartPlan::Later;
             }
-            budget.take(seed.len(), is_behind);
+            budget.take(producer_snapshot.len(), is_behind);
         }
-        if let Ok(Supply::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
+        if let Ok(PartitionResponse::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
             let Some(from) = from else { return PartPlan::Nothing };
             let bytes = records.bytes_max(partition_bytes_max);
             let reported = (*high_watermark, *log_start);
             if bytes > 0 {
                 budget.take(bytes, is_behind);
-                held.responded = true;
+                entry.responded = true;
             } else if from < *log_end {
                 return PartPlan::Later;
-            } else if held.reported == reported {
+            } else if entry.reported == reported {
                 return PartPlan::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
                 self.ready.push(index, false, None, || now_ms);
                 return PartPlan::Nothing;
             }
-            held.reported = reported;
+            entry.reported = reported;
         } else {
-            held.responded = true;
+            entry.responded = true;
         }
-        let key = (requested.topic_id, requested.partition);
-        let partition = is_cold(&outcome).then(|| Arc::clone(&held.partition));
-        PartPlan::Part(Part { key, index: Some(index), partition, outcome, seed })
+        let key = PartitionId::new(requested.topic_id, requested.partition);
+        let partition = is_cold(&outcome).then(|| Arc::clone(&entry.partition));
+        PartPlan::Part(Part { key, index: Some(index), partition, outcome, producer_snapshot })
     }
 }
 
-impl Supplied {
+impl ResponseRecords {
     /// How many bytes these are at most, before they are read.
     fn bytes_max(&self, requested: usize) -> usize {
         match self {
@@ -425,36 +424,36 @@ enum PartPlan {
 
 /// The bytes that a response may still take.
 struct ReplicaFetchBudget {
-    all: usize,
+    total: usize,
     behind: usize,
-    live_taken: bool,
-    behind_taken: bool,
+    has_in_sync_batch: bool,
+    has_lagging_batch: bool,
 }
 
 impl ReplicaFetchBudget {
-    fn new(all: usize) -> Self {
+    fn new(total: usize) -> Self {
         let behind = REPLICA_CATCH_UP_BYTES_MAX;
-        Self { all, behind, live_taken: false, behind_taken: false }
+        Self { total, behind, has_in_sync_batch: false, has_lagging_batch: false }
     }
 
     /// Whether the next batch may exceed the budget. In-sync and lagging partitions each get one
     /// such batch. Otherwise a lagging partition with a large batch would starve while others are
     /// written to.
-    fn takes_any(&self, is_behind: bool) -> bool {
-        if is_behind { !self.behind_taken } else { !self.live_taken }
+    fn allows_oversized_batch(&self, is_behind: bool) -> bool {
+        if is_behind { !self.has_lagging_batch } else { !self.has_in_sync_batch }
     }
 
-    fn left(&self, is_behind: bool) -> usize {
-        if is_behind { self.all.min(self.behind) } else { self.all }
+    fn remaining(&self, is_behind: bool) -> usize {
+        if is_behind { self.total.min(self.behind) } else { self.total }
     }
 
     fn take(&mut self, bytes: usize, is_behind: bool) {
         if is_behind {
-            self.behind_taken = true;
+            self.has_lagging_batch = true;
         } else {
-            self.live_taken = true;
+            self.has_in_sync_batch = true;
         }
-        self.all = self.all.saturating_sub(bytes);
+        self.total = self.total.saturating_sub(bytes);
         if is_behind {
             self.behind = self.behind.saturating_sub(bytes);
         }

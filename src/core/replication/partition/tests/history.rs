@@ -288,7 +288,7 @@ fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     fixture.bound(3, 0);
     assert_eq!(fixture.partition.following().fetch_position().expect("follows").end, Offset(3));
     fixture.partition.lock().replicas = replicas::Replicas::new([NodeId(2)].into(), [].into(), 2);
-    fixture.partition.integrity().spared_above(LeaderEpoch(6), Offset(3));
+    fixture.partition.integrity().truncate_if_unneeded(LeaderEpoch(6), Offset(3));
     assert_eq!(
         (fixture.offsets().log_end, fixture.partition.integrity().corrupt_from()),
         (Offset(1), None)

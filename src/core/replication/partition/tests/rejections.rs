@@ -1,12 +1,12 @@
 //! Pipelined batches of an idempotent producer around a retriable error.
 
-use super::super::rejected::{Rejected, Sent, Topic};
+use super::super::rejected::{RejectedBatches, Sent, Topic};
 use super::*;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::ErrorCode::*;
 use purlin_base::types::mutant::Mutant;
 
-struct Pipeline(Fixture, Rejected);
+struct Pipeline(Fixture, RejectedBatches);
 
 fn sent(sequence: i32) -> Sent {
     let batch = batch(Some((7, sequence)), &["v"]);
@@ -21,7 +21,7 @@ fn sent(sequence: i32) -> Sent {
 impl Pipeline {
     /// The batches before `sequence` are stored, and that one has failed with `code`.
     fn after(sequence: i32, code: ErrorCode) -> Self {
-        let this = Self(Fixture::led(), Rejected::default());
+        let this = Self(Fixture::led(), RejectedBatches::default());
         (0..sequence).for_each(|earlier| assert!(this.send(earlier).is_ok()));
         assert_eq!(this.1.failed(&sent(sequence), code), code);
         this
