@@ -1,7 +1,7 @@
 //! Typed calls between the parts that one feature has on different nodes.
 //!
-//! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no bytes on
-//! the wire, and ties the caller and the handler to one type of response.
+//! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no
+//! bytes on the wire, and ties the caller and the handler to one type of response.
 
 use super::{Carries, Declined, Delegate, Error, Payload, Pool, Service};
 use futures::future::BoxFuture;
@@ -157,20 +157,20 @@ impl Peers {
     pub fn open_as<'a>(
         &'a self,
         node: NodeId,
-        carries: Carries,
+        protocol: Carries,
         caller: &'a Session,
     ) -> BoxFuture<'a, io::Result<Pipe>> {
         Box::pin(async move {
             if node == self.node_id() {
                 let (near, far) = Pipe::pair();
-                self.pool.tunnels.accept(carries, caller.clone(), far);
+                self.pool.tunnels.accept(protocol, caller.clone(), far);
                 return Ok(near);
             }
             let address = self.addresses.rpc_address(node);
             let address = address.ok_or_else(|| io::Error::other("it is not registered"))?;
-            let origin = self.pool.origin();
+            let dial_context = self.pool.dial_context();
             let opened =
-                self.pool.tunnels.open(origin, (node, address), &self.data, carries, caller);
+                self.pool.tunnels.open(dial_context, (node, address), &self.data, protocol, caller);
             opened.await.map_err(io::Error::other)
         })
     }

@@ -14,7 +14,7 @@ use tarpc::context::Context;
 pub(super) struct Calls<H> {
     pub(super) handler: Arc<H>,
     pub(super) caller: Caller,
-    pub(super) own: Arc<Identity>,
+    pub(super) local: Arc<Identity>,
     pub(super) relay: Arc<Relay>,
 }
 
@@ -23,7 +23,7 @@ impl<H> Clone for Calls<H> {
         Self {
             handler: Arc::clone(&self.handler),
             caller: self.caller.clone(),
-            own: Arc::clone(&self.own),
+            local: Arc::clone(&self.local),
             relay: Arc::clone(&self.relay),
         }
     }
@@ -38,7 +38,7 @@ impl<H> Calls<H> {
 
 impl<C: ControlHandler> Cluster for Calls<C> {
     async fn identify(self, _: Context, _: Call) -> CallResponse {
-        Ok(Payload::encode(&*self.own))
+        Ok(Payload::encode(&*self.local))
     }
 
     async fn control(self, _: Context, call: Call) -> CallResponse {

@@ -39,8 +39,8 @@ impl Payload {
         Self { head: writer.into(), raw: Vec::new() }
     }
 
-    /// The same value with `raw` bytes behind it: records, a piece of a snapshot. They are handed to
-    /// the socket as they are; the receiver gets them in one piece.
+    /// The same value with `raw` bytes behind it: records, a piece of a snapshot. They are handed
+    /// to the socket as they are; the receiver gets them in one piece.
     #[must_use]
     pub fn with_raw(mut self, raw: Vec<Bytes>) -> Self {
         self.raw = raw;

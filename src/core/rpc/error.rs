@@ -14,7 +14,7 @@ pub enum Error {
     Unreachable {
         /// The address that was tried.
         address: String,
-        /// What happened.
+        /// The cause of the failure.
         reason: String,
     },
     /// The other side belongs to another cluster. Nothing was sent: never try again.
@@ -33,9 +33,9 @@ pub enum Error {
     OtherNode {
         /// The address that was tried.
         address: String,
-        /// Who responds.
+        /// The node that responds.
         found: NodeId,
-        /// Who was expected.
+        /// The node that was expected.
         wanted: NodeId,
     },
     /// The other side refuses this process, for instance because another live process has the same
@@ -44,7 +44,7 @@ pub enum Error {
     Refused {
         /// The address that was tried.
         address: String,
-        /// Why.
+        /// The reason that was given.
         reason: String,
     },
     /// The node was removed from the cluster. Nothing was sent: never try again.
@@ -61,9 +61,9 @@ pub enum Error {
     ProtocolVersion {
         /// The address that was tried.
         address: String,
-        /// What it speaks.
+        /// The versions that the other node speaks.
         theirs: String,
-        /// What we speak.
+        /// The versions that this node speaks.
         ours: String,
         /// Whether this side is the older of the two.
         ours_is_older: bool,
@@ -73,7 +73,7 @@ pub enum Error {
     NotANode {
         /// The address that was tried.
         address: String,
-        /// What was seen.
+        /// A description of what responds there.
         reason: String,
     },
     /// The call is larger than the other side would accept. Nothing was sent.
@@ -87,18 +87,18 @@ pub enum Error {
     /// The other side got the call and did nothing with it.
     #[error("the node at {address} declined the call: {reason}")]
     Declined {
-        /// Who was called.
+        /// The address that was called.
         address: String,
-        /// Why.
+        /// The reason that was given.
         reason: String,
     },
     /// The call was sent, or may have been, and no response came: whether it was carried out is not
     /// known.
     #[error("no response from the node at {address}: {reason}")]
     Unknown {
-        /// Who was called.
+        /// The address that was called.
         address: String,
-        /// What happened.
+        /// The cause of the failure.
         reason: String,
     },
     /// The payload has a version that this node does not know: upgrade the older of the two.
@@ -135,7 +135,7 @@ impl Error {
         }
     }
 
-    /// What a person can do about it.
+    /// The remedy that a message suggests to the operator.
     #[must_use]
     pub fn next_step(&self) -> &'static str {
         match self {

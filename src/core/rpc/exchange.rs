@@ -1,7 +1,7 @@
 //! The two exchanges that carry the CA's key: a join, and an update during a rotation.
 //!
-//! Each has a TLS connection of its own, chosen by ALPN, so neither can happen in plaintext. Request
-//! and response are a big-endian `u16` length and a [`Payload`].
+//! Each has a TLS connection of its own, chosen by ALPN, so neither can happen in plaintext.
+//! Request and response are a big-endian `u16` length and a [`Payload`].
 
 use super::connect::dial;
 use super::{Error, Payload, tls};
@@ -75,7 +75,7 @@ pub async fn enrol(seed: &str, pass: &Pass) -> Result<Keyring, Error> {
     let unreachable =
         |reason: &str| Error::Unreachable { address: address(), reason: reason.into() };
     let refused = |reason: &str| Error::Refused { address: address(), reason: reason.into() };
-    let broken = |error: io::Error| unreachable(&dial::plain(&error));
+    let broken = |error: io::Error| unreachable(&dial::describe_io_error(&error));
     let config = joining_config(pass.pin()).map_err(|error| refused(&error.0))?;
     let exchange = async {
         let socket = dial::connect(seed, until).await.map_err(broken)?;
@@ -123,7 +123,7 @@ async fn diagnose(seed: &str, error: &io::Error) -> Error {
                     address,
                     reason: format!("node {node} is not secure, and takes no token or secret"),
                 },
-                Ok(None) => Error::Unreachable { address, reason: dial::plain(error) },
+                Ok(None) => Error::Unreachable { address, reason: dial::describe_io_error(error) },
                 Err(error) => error,
             };
         }
@@ -171,7 +171,7 @@ pub async fn offer(
     address: &str,
 ) -> Result<Revision, String> {
     let until = Instant::now() + Duration::from_millis(EXCHANGE_MS_MAX);
-    let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| dial::plain(&error));
+    let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| dial::describe_io_error(&error));
     let exchange = async {
         let credentials = trust.credentials();
         let socket = dial::connect(address, until).await.map_err(broken)?;

@@ -46,7 +46,7 @@ const LENGTH_BYTES: usize = 4;
 /// A head up to this size is copied behind its header, so that small frames are one piece.
 const JOINED_HEAD_BYTES_MAX: usize = 4096;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A call.
@@ -87,7 +87,7 @@ impl Kind {
 /// One frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The type of the frame.
     pub kind: Kind,
     /// The number of the call within its service.
     pub call: u8,
@@ -119,7 +119,7 @@ pub enum FrameError {
 }
 
 impl Frame {
-    /// A frame that only says that this side lives.
+    /// A frame that only shows that this side is alive.
     #[must_use]
     pub fn ping() -> Self {
         Self { kind: Kind::Ping, call: 0, id: 0, deadline_ms: 0, head: Bytes::new(), raw: vec![] }
@@ -201,7 +201,7 @@ impl FrameReader {
     }
 
     /// Frees the buffers that were only kept for reuse.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn release_spare_buffers(&mut self) {
         self.buffers.clear();
     }
 

@@ -19,44 +19,45 @@ const WAIT_MAX: Duration = Duration::from_millis(RPC_WRITE_STALL_MS_MAX / 5 * 4)
 pub(super) struct FrameSemaphore {
     /// A frame that is larger than this budget leases all of it. Smaller frames need no lease.
     budget: Option<Budget>,
-    turn: Turn,
+    admission: Admission,
 }
 
+/// Whether the frame that is arriving may be read.
 #[derive(Default)]
-enum Turn {
+enum Admission {
     #[default]
-    Unasked,
+    NotRequested,
     Waiting(BoxFuture<'static, Option<Lease>>),
     Admitted(Option<Lease>),
 }
 
 impl FrameSemaphore {
     pub(super) fn new(budget: Option<Budget>) -> Self {
-        Self { budget, turn: Turn::Unasked }
+        Self { budget, admission: Admission::NotRequested }
     }
 
     /// Ready once the rest of a frame of `bytes` may be read.
     pub(super) fn poll_admit(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<()> {
-        if let (Turn::Unasked, Some(budget)) = (&self.turn, &self.budget)
+        if let (Admission::NotRequested, Some(budget)) = (&self.admission, &self.budget)
             && bytes > budget.bytes()
         {
             let budget = budget.clone();
             let wait = async move { timeout(WAIT_MAX, budget.take(bytes)).await.ok() };
-            self.turn = Turn::Waiting(Box::pin(wait));
+            self.admission = Admission::Waiting(Box::pin(wait));
         }
-        if let Turn::Waiting(wait) = &mut self.turn {
-            self.turn = Turn::Admitted(ready!(wait.as_mut().poll(cx)));
+        if let Admission::Waiting(wait) = &mut self.admission {
+            self.admission = Admission::Admitted(ready!(wait.as_mut().poll(cx)));
         }
         Poll::Ready(())
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.turn, Turn::Waiting(_))
+        matches!(self.admission, Admission::Waiting(_))
     }
 
     /// Attaches the lease to the complete frame, which holds it until its records are dropped.
     pub(super) fn pass(&mut self, mut frame: Frame) -> Frame {
-        if let Turn::Admitted(Some(lease)) = std::mem::take(&mut self.turn)
+        if let Admission::Admitted(Some(lease)) = std::mem::take(&mut self.admission)
             && let Some(raw) = frame.raw.pop()
         {
             frame.raw.push(lease.attach(raw));

@@ -1,4 +1,5 @@
-//! Lets `tests/simulation/fuzz` reach the crate-private parsers of node trust. Not a stable interface.
+//! Lets `tests/simulation/fuzz` reach the crate-private parsers of node trust. Not a stable
+//! interface.
 
 use super::Payload;
 use bytes::Bytes;

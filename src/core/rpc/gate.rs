@@ -1,4 +1,4 @@
-//! What a secure node requires of a connection before it reads the hello.
+//! The TLS checks that a secure node applies to a connection before it reads the hello.
 
 use super::exchange;
 use super::handshake::{Identity, Refusal, read_hello, write_response};
@@ -20,24 +20,24 @@ use tokio::time::Instant;
 const HANDSHAKES_PER_ADDRESS_PER_S_MAX: u32 = 200;
 
 /// A connection that may send its hello, with the identity in its certificate if it uses TLS.
-pub(super) type Passed = (Socket, Option<Subject>);
+pub(super) type AcceptedSocket = (Socket, Option<Subject>);
 
 /// Limits the rates of handshakes and of failed joins.
 #[derive(Default)]
-pub(super) struct Gate {
+pub(super) struct TlsGate {
     /// The start of the current second, and the handshakes begun in it.
     handshakes: Mutex<Option<(Instant, BTreeMap<IpAddr, u32>)>>,
     joins: Throttle,
 }
 
-impl std::fmt::Debug for Gate {
+impl std::fmt::Debug for TlsGate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Gate")
     }
 }
 
-impl Gate {
-    fn may_shake_hands(&self, address: IpAddr) -> bool {
+impl TlsGate {
+    fn admit_handshake(&self, address: IpAddr) -> bool {
         let mut window = self.handshakes.lock();
         window.take_if(|(since, _)| since.elapsed() >= Duration::from_secs(1));
         let (_, counts) = window.get_or_insert_with(|| (Instant::now(), BTreeMap::new()));
@@ -53,9 +53,9 @@ impl Gate {
         mut socket: TcpStream,
         from: SocketAddr,
         trust: &Arc<Trust>,
-        own: &Identity,
+        local: &Identity,
         is_refused: impl Fn(NodeId) -> bool,
-    ) -> Result<Option<Passed>, String> {
+    ) -> Result<Option<AcceptedSocket>, String> {
         let mut first = [0];
         if !matches!(socket.peek(&mut first).await, Ok(1..)) {
             return Ok(None);
@@ -64,14 +64,14 @@ impl Gate {
             if trust.allows_plaintext() {
                 return Ok(Some((Box::new(socket), None)));
             }
-            let reason = tls::counted("plaintext", "it sent plaintext, but this port requires TLS");
+            let reason = tls::count_failure("plaintext", "it sent plaintext, but this port requires TLS");
             if read_hello(&mut socket).await.is_ok() {
-                let _ = write_response(&mut socket, &Err(Refusal::tls_required(own.clone()))).await;
+                let _ = write_response(&mut socket, &Err(Refusal::tls_required(local.clone()))).await;
             }
             return Err(reason);
         }
-        if !self.may_shake_hands(from.ip().to_canonical()) {
-            return Err(tls::counted("throttled", "too many TLS handshakes from this address"));
+        if !self.admit_handshake(from.ip().to_canonical()) {
+            return Err(tls::count_failure("throttled", "too many TLS handshakes from this address"));
         }
         let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| error.to_string());
         let credentials = trust.credentials();

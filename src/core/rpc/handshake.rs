@@ -73,7 +73,7 @@ impl Class {
     }
 }
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Its cluster.
@@ -86,7 +86,7 @@ pub struct Identity {
     pub version: String,
 }
 
-/// What the caller says of itself.
+/// The caller's first message, which identifies it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The caller's cluster; `None` for a process that belongs to none yet.
@@ -108,7 +108,7 @@ pub struct Hello {
 /// The response by which the called node accepts a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Who it is.
+    /// The identity of the called node.
     pub identity: Identity,
     /// The protocol version that both will speak: the newest that both know.
     pub version: u16,
@@ -165,10 +165,10 @@ impl Reason {
     }
 }
 
-/// What the called node says when it refuses.
+/// The response by which the called node refuses a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// Who it is.
+    /// The identity of the called node.
     pub identity: Identity,
     /// The number of its [`Reason`]. A newer release may know more reasons than this one.
     pub reason: u16,
@@ -227,7 +227,7 @@ impl From<io::Error> for HelloError {
     }
 }
 
-/// Reads what a caller says first.
+/// Reads a caller's hello.
 ///
 /// # Errors
 /// [`HelloError`].
@@ -236,7 +236,7 @@ pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, He
     io.read_exact(&mut preamble).await?;
     let [m0, m1, m2, m3, layout, class, l0, l1] = preamble;
     if [m0, m1, m2, m3] != MAGIC {
-        return Err(HelloError::Other(who_calls_with(preamble)));
+        return Err(HelloError::Other(guess_client(preamble)));
     }
     let class = Class::from_number(class).filter(|_| layout == LAYOUT).ok_or(HelloError::TooNew)?;
     let head = read_head(io, u16::from_be_bytes([l0, l1])).await?;
@@ -320,27 +320,27 @@ pub async fn read_response<Io: AsyncRead + Unpin>(
     io: &mut Io,
 ) -> Result<Result<Welcome, Refusal>, NoResponse> {
     let mut preamble = [0; PREAMBLE_BYTES];
-    let mut have = 0;
-    while let Some(rest) = preamble.get_mut(have..).filter(|rest| !rest.is_empty()) {
+    let mut received = 0;
+    while let Some(rest) = preamble.get_mut(received..).filter(|rest| !rest.is_empty()) {
         match io.read(rest).await {
-            Ok(0) if have == 0 => {
+            Ok(0) if received == 0 => {
                 return Err(NoResponse::Nothing(io::ErrorKind::UnexpectedEof.into()));
             }
-            Err(error) if have == 0 => return Err(NoResponse::Nothing(error)),
+            Err(error) if received == 0 => return Err(NoResponse::Nothing(error)),
             Ok(0) | Err(_) => break,
-            Ok(count) => have += count,
+            Ok(count) => received += count,
         }
         // The magic is checked as it arrives, because another kind of server may send no more
         // bytes.
-        let seen = preamble.get(..have.min(MAGIC.len())).unwrap_or_default();
+        let seen = preamble.get(..received.min(MAGIC.len())).unwrap_or_default();
         if !MAGIC.starts_with(seen) {
-            return Err(NoResponse::Other(who_responds_with(
-                preamble.get(..have).unwrap_or_default(),
+            return Err(NoResponse::Other(guess_server(
+                preamble.get(..received).unwrap_or_default(),
             )));
         }
     }
     let [_, _, _, _, layout, outcome, l0, l1] = preamble;
-    if have < PREAMBLE_BYTES {
+    if received < PREAMBLE_BYTES {
         return Err(NoResponse::Other("its response ends too early".to_owned()));
     }
     if layout != LAYOUT || outcome > 1 {
@@ -361,7 +361,7 @@ pub async fn read_response<Io: AsyncRead + Unpin>(
 }
 
 /// Guesses which kind of client has connected to a node's rpc port, for the log.
-fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
+fn guess_client(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
     match bytes {
         [0x16, 0x03, ..] => "it speaks TLS, which this port does not",
         [b'G', b'E', b'T', b' ', ..]
@@ -380,7 +380,7 @@ fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
 }
 
 /// Guesses which kind of server listens where a node's rpc port should be, for the error.
-fn who_responds_with(bytes: &[u8]) -> String {
+fn guess_server(bytes: &[u8]) -> String {
     if bytes.starts_with(b"HTTP") {
         "an HTTP server listens there".to_owned()
     } else if matches!(bytes, [0x15 | 0x16, 0x03, ..]) {

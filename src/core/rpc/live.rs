@@ -6,7 +6,7 @@
 use super::frame_semaphore::FrameSemaphore;
 use super::handshake::Class;
 use super::protocol::Protocol;
-use super::transport::End;
+use super::transport::CloseSignal;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{IncarnationId, NodeId};
@@ -34,7 +34,7 @@ pub struct Disconnected {
 
 /// The table of open connections by node, with the settings that all connections share.
 #[derive(Debug)]
-pub(super) struct Live {
+pub(super) struct ConnectionTable {
     table: Mutex<Table>,
     events: broadcast::Sender<Disconnected>,
     /// How connections are authenticated, on a secure node.
@@ -57,7 +57,7 @@ struct Table {
 struct Entry {
     incarnation: IncarnationId,
     rpc: String,
-    connections: BTreeMap<u64, End>,
+    connections: BTreeMap<u64, CloseSignal>,
 }
 
 /// Another incarnation that holds the node id.
@@ -70,15 +70,15 @@ pub(super) struct CompetingIncarnation {
 /// A connection's entry in the table, which is removed when this is dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
-    live: Arc<Live>,
+    connection_table: Arc<ConnectionTable>,
     number: u64,
-    news: Disconnected,
+    disconnection: Disconnected,
 }
 
 /// The reason that is recorded when this node closes a connection. Such an end is not reported.
-pub(super) const OURS: &str = "closed by this node";
+pub(super) const CLOSED_LOCALLY: &str = "closed by this node";
 
-impl Live {
+impl ConnectionTable {
     pub(super) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
         let (events, _) = broadcast::channel(RPC_EVENTS_MAX);
         Arc::new(Self {
@@ -96,7 +96,7 @@ impl Live {
     }
 
     /// Makes new connections receive frames larger than `frame_bytes` one at a time.
-    pub(super) fn take_turns_above(&self, frame_bytes: usize) {
+    pub(super) fn serialize_frames_above(&self, frame_bytes: usize) {
         self.table.lock().huge_frames = Some(Budget::new(frame_bytes));
     }
 
@@ -111,7 +111,7 @@ impl Live {
         incarnation: IncarnationId,
         rpc: &str,
         class: Class,
-        end: End,
+        close_signal: CloseSignal,
     ) -> Result<ConnectionSlot, CompetingIncarnation> {
         let mut table = self.table.lock();
         table.next += 1;
@@ -127,9 +127,9 @@ impl Live {
                 rpc: entry.rpc.clone(),
             });
         }
-        entry.connections.insert(number, end);
-        let news = Disconnected { node, incarnation, rpc: entry.rpc.clone(), class };
-        Ok(ConnectionSlot { live: Arc::clone(self), number, news })
+        entry.connections.insert(number, close_signal);
+        let disconnection = Disconnected { node, incarnation, rpc: entry.rpc.clone(), class };
+        Ok(ConnectionSlot { connection_table: Arc::clone(self), number, disconnection })
     }
 
     /// All nodes with open connections.
@@ -147,40 +147,40 @@ impl Live {
     pub(super) fn evict(&self, node: NodeId, incarnation: Option<IncarnationId>) {
         let evicted = {
             let mut table = self.table.lock();
-            let held = table.nodes.get(&node).map(|entry| entry.incarnation);
-            if held.is_some() && (incarnation.is_none() || incarnation == held) {
+            let registered = table.nodes.get(&node).map(|entry| entry.incarnation);
+            if registered.is_some() && (incarnation.is_none() || incarnation == registered) {
                 table.nodes.remove(&node)
             } else {
                 None
             }
         };
-        for end in evicted.into_iter().flat_map(|entry| entry.connections.into_values()) {
-            end.set(OURS.to_owned());
+        for close_signal in evicted.into_iter().flat_map(|entry| entry.connections.into_values()) {
+            close_signal.set(CLOSED_LOCALLY.to_owned());
         }
     }
 }
 
 impl ConnectionSlot {
     pub(super) fn frame_semaphore(&self) -> FrameSemaphore {
-        FrameSemaphore::new(self.live.table.lock().huge_frames.clone())
+        FrameSemaphore::new(self.connection_table.table.lock().huge_frames.clone())
     }
 
     /// Removes the entry, and reports the disconnection unless this node caused it.
-    pub(super) fn vacate(self, end: &End) {
-        if end.reason() != Some(OURS) {
+    pub(super) fn release_and_report(self, close_signal: &CloseSignal) {
+        if close_signal.reason() != Some(CLOSED_LOCALLY) {
             // The send fails if there is no subscriber, as while the node starts or stops.
-            let _ = self.live.events.send(self.news.clone());
+            let _ = self.connection_table.events.send(self.disconnection.clone());
         }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut table = self.live.table.lock();
-        if let Some(entry) = table.nodes.get_mut(&self.news.node) {
+        let mut table = self.connection_table.table.lock();
+        if let Some(entry) = table.nodes.get_mut(&self.disconnection.node) {
             entry.connections.remove(&self.number);
             if entry.connections.is_empty() {
-                table.nodes.remove(&self.news.node);
+                table.nodes.remove(&self.disconnection.node);
             }
         }
     }

@@ -4,7 +4,7 @@
 //! Such a node refuses each hello as busy, with a cluster id of zero. Callers other than new nodes
 //! therefore just try again later.
 
-use super::connect::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
+use super::connect::dial::{self, exchange_hello_in_time, anonymous_hello, detect_kafka_port, refused};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};
 use super::{Error, starting};
 use futures::FutureExt as _;
@@ -24,7 +24,7 @@ pub struct Newcomer {
     pub would_found: bool,
 }
 
-/// What a seed says of itself.
+/// Whether a seed belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Affiliation {
     Member(ClusterId),
@@ -61,14 +61,14 @@ impl Newcomer {
     /// See [`Error`]. No error says whether there is a cluster.
     pub fn query(self, address: &str) -> BoxFuture<'_, Result<Affiliation, Error>> {
         Box::pin(async move {
-            let hello = hello_of_nobody(self.incarnation, "");
-            let identity = match greet_in_time(address, Class::Probe, &hello, None, None).await {
+            let hello = anonymous_hello(self.incarnation, "");
+            let identity = match exchange_hello_in_time(address, Class::Probe, &hello, None, None).await {
                 Ok((_, Ok(welcome))) => welcome.identity,
                 Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::Version) => {
                     return Err(refused(address, &hello, refusal));
                 }
                 Ok((_, Err(refusal))) => refusal.identity,
-                Err(error) => return Err(name_the_port(address, error).await),
+                Err(error) => return Err(detect_kafka_port(address, error).await),
             };
             if identity.cluster_id != ClusterId::ZERO {
                 return Ok(Affiliation::Member(identity.cluster_id));

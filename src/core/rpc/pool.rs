@@ -3,18 +3,18 @@
 //! Invariant: the pool has at most one connection of each class to a node, apart from the direct
 //! ones that relaying needs.
 
-use super::connect::dial::{self, Alive, Own, dial, hello_of_nobody, name_the_port};
+use super::connect::dial::{self, Alive, Own, dial, anonymous_hello, detect_kafka_port};
 use super::connect::peer::{
-    BulkPeer, ControlPeer, Origin, RaftPeer, SlotsOf, call_over, fits, start,
+    BulkPeer, ControlPeer, DialContext, RaftPeer, PeerSlots, call_over, check_size, start_client,
 };
 use super::connect::relay::{Hop, Relay};
 use super::handshake::{Class, Identity};
-use super::live::{Disconnected, Live};
+use super::live::{Disconnected, ConnectionTable};
 use super::protocol::Protocol;
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
 };
-use super::transport::End;
+use super::transport::CloseSignal;
 use super::tunnel::Tunnels;
 use super::{Error, Payload};
 use purlin_base::types::memory::{self, MemoryBudget};
@@ -29,8 +29,8 @@ use tokio::time::Instant;
 /// Connections to other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Pool {
-    own: Arc<Own>,
-    pub(super) live: Arc<Live>,
+    local: Arc<Own>,
+    pub(super) connection_table: Arc<ConnectionTable>,
     pub(super) relay: Arc<Relay>,
     pub(super) tunnels: Arc<Tunnels>,
     slots: Arc<Slots>,
@@ -38,45 +38,46 @@ pub struct Pool {
 
 #[derive(Debug, Default)]
 struct Slots {
-    raft: SlotsOf<RaftRequest, RaftResponse>,
-    control: SlotsOf<ClusterRequest, ClusterResponse>,
-    bulk: SlotsOf<ReplicaRequest, ReplicaResponse>,
+    raft: PeerSlots<RaftRequest, RaftResponse>,
+    control: PeerSlots<ClusterRequest, ClusterResponse>,
+    bulk: PeerSlots<ReplicaRequest, ReplicaResponse>,
 }
 
 impl Pool {
-    /// Makes new bulk connections take turns to receive responses that exceed their share of
+    /// Makes new bulk connections receive responses one at a time if they exceed their share of
     /// `budget`.
     pub fn limit_memory(&self, budget: MemoryBudget) {
-        // Such a frame is too large to be cached, so its turn ends once its records are appended.
-        self.live.take_turns_above(budget.share(memory::Pool::RESPONSES));
+        // Such a frame is too large to be cached, so the next one is admitted once its records are
+        // appended.
+        self.connection_table.serialize_frames_above(budget.share(memory::Pool::RESPONSES));
     }
 
     /// A pool without connections.
     #[must_use]
-    pub fn new(own: Own) -> Self {
-        Self::with_trust(own, None)
+    pub fn new(local: Own) -> Self {
+        Self::with_trust(local, None)
     }
 
     /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
-    pub fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
-        let own = Arc::new(own);
-        let live = Live::new(trust);
-        let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
-        Self { own, live, relay, tunnels: Arc::default(), slots: Arc::default() }
+    pub fn with_trust(local: Own, trust: Option<Arc<Trust>>) -> Self {
+        let local = Arc::new(local);
+        let connection_table = ConnectionTable::new(trust);
+        let relay = Relay::new(Arc::clone(&local), Arc::clone(&connection_table));
+        Self { local, connection_table, relay, tunnels: Arc::default(), slots: Arc::default() }
     }
 
     /// Sets the protocol versions of new connections, in both directions.
     pub fn speak(&self, protocol: Protocol) {
-        *self.live.protocol.lock() = protocol;
+        *self.connection_table.protocol.lock() = protocol;
     }
 
     /// The rpc address of the last member that called with no protocol version in common.
     pub fn older_caller(&self) -> Option<String> {
-        self.live.older_caller.lock().clone()
+        self.connection_table.older_caller.lock().clone()
     }
 
-    pub(super) fn origin(&self) -> Origin<'_> {
-        (&self.own, &self.live, Some(&self.relay))
+    pub(super) fn dial_context(&self) -> DialContext<'_> {
+        (&self.local, &self.connection_table, Some(&self.relay))
     }
 
     /// Sets the next hop to each peer. Calls in flight to a peer whose hop changes fail.
@@ -96,60 +97,60 @@ impl Pool {
 
     /// Asks which node is at `address`. On a secure node the response is authenticated.
     pub async fn identify(&self, address: &str) -> Result<Identity, Error> {
-        dial::identify(address, self.live.trust.as_deref()).await
+        dial::identify(address, self.connection_table.trust.as_deref()).await
     }
 
     /// The nodes with open connections, in either direction.
     pub fn connected(&self) -> Vec<NodeId> {
-        self.live.nodes()
+        self.connection_table.nodes()
     }
 
-    /// Who this process is.
+    /// The identity and rpc address of this process.
     #[must_use]
     pub fn own(&self) -> &Own {
-        &self.own
+        &self.local
     }
 
-    /// Who this process is, as it tells others.
+    /// The identity that this process sends in a welcome.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity {
-            cluster_id: self.own.cluster_id,
-            node_id: self.own.node_id,
-            incarnation: self.own.incarnation,
+            cluster_id: self.local.cluster_id,
+            node_id: self.local.node_id,
+            incarnation: self.local.incarnation,
             version: dial::release(),
         }
     }
 
-    /// Raft calls to `node`, which is reached at `address` (`host:port`). Nothing is connected until
-    /// the first call; a lost connection is made again by the next one.
+    /// Raft calls to `node`, which is reached at `address` (`host:port`). Nothing is connected
+    /// until the first call; a lost connection is made again by the next one.
     #[must_use]
     pub fn raft(&self, node: NodeId, address: &str) -> RaftPeer {
-        RaftPeer(self.slots.raft.of(node, address, Class::Raft, self.origin()))
+        RaftPeer(self.slots.raft.of(node, address, Class::Raft, self.dial_context()))
     }
 
     /// Control calls to `node`, as [`Pool::raft`].
     #[must_use]
     pub fn control(&self, node: NodeId, address: &str) -> ControlPeer {
-        ControlPeer(self.slots.control.of(node, address, Class::Control, self.origin()))
+        ControlPeer(self.slots.control.of(node, address, Class::Control, self.dial_context()))
     }
 
-    /// Replica calls to `node`, as [`Pool::raft`]. The connection's work is done on the runtime that
-    /// its first call is made on.
+    /// Replica calls to `node`, as [`Pool::raft`]. The connection's work is done on the runtime
+    /// that its first call is made on.
     #[must_use]
     pub fn bulk(&self, node: NodeId, address: &str) -> BulkPeer {
-        BulkPeer(self.slots.bulk.of(node, address, Class::Bulk, self.origin()))
+        BulkPeer(self.slots.bulk.of(node, address, Class::Bulk, self.dial_context()))
     }
 
     /// Subscribes to lost connections. A subscriber that falls behind loses the oldest events.
     #[must_use]
     pub fn disconnections(&self) -> broadcast::Receiver<Disconnected> {
-        self.live.events()
+        self.connection_table.events()
     }
 
     /// Checks which node is at `address`, within `RPC_PROBE_MS`, or twice that with TLS.
     pub async fn probe(&self, address: &str) -> Alive {
-        dial::probe(address, self.live.trust.as_deref()).await
+        dial::probe(address, self.connection_table.trust.as_deref()).await
     }
 
     /// Closes all connections with a node, in both directions. No disconnection is reported.
@@ -158,20 +159,20 @@ impl Pool {
         self.slots.control.forget(node);
         self.slots.bulk.forget(node);
         self.relay.direct.forget(node);
-        self.live.evict(node, None);
+        self.connection_table.evict(node, None);
     }
 
     #[cfg(test)]
     pub(super) fn live_incarnations(&self) -> Vec<(NodeId, IncarnationId)> {
-        self.live.all()
+        self.connection_table.all()
     }
 
     /// Resets the backoff towards a node that has just connected, because it is evidently up.
-    pub(super) fn encourage(&self, node: NodeId) {
-        self.slots.raft.encourage(node);
-        self.slots.control.encourage(node);
-        self.slots.bulk.encourage(node);
-        self.relay.direct.encourage(node);
+    pub(super) fn reset_backoff(&self, node: NodeId) {
+        self.slots.raft.reset_backoff(node);
+        self.slots.control.reset_backoff(node);
+        self.slots.bulk.reset_backoff(node);
+        self.relay.direct.reset_backoff(node);
     }
 }
 
@@ -189,14 +190,14 @@ pub async fn admit(
     deadline: Duration,
     trust: Option<&Trust>,
 ) -> Result<(Identity, Payload), Error> {
-    fits(&request, Class::Control)?;
+    check_size(&request, Class::Control)?;
     let until = Instant::now() + deadline;
-    let hello = hello_of_nobody(incarnation, rpc);
+    let hello = anonymous_hello(incarnation, rpc);
     let (socket, welcome) = match dial(seed, Class::Control, &hello, trust).await {
         Ok(dialled) => dialled,
-        Err(error) => return Err(name_the_port(seed, error).await),
+        Err(error) => return Err(detect_kafka_port(seed, error).await),
     };
-    let channel = start(socket, Class::Control, End::default(), None);
+    let channel = start_client(socket, Class::Control, CloseSignal::default(), None);
     let reply = call_over(
         &channel,
         seed,

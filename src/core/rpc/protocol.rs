@@ -51,7 +51,7 @@ impl Protocol {
     }
 }
 
-/// What a node's response to a probe proves.
+/// The release and migration stage that a node's response to a probe shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// It runs a release up to 0.1.4.

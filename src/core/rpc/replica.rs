@@ -3,7 +3,7 @@
 //! A follower fetches with its log end offset and the epoch of its last record. The leader responds
 //! with records, or with the point at which the two logs diverge, as in KIP-595. Fetch sessions are
 //! incremental, as in KIP-227: after the first request, only partitions whose state changed are
-//! named. Unlike in Kafka, a follower also sends a [`Report`] of what it has flushed.
+//! listed. Unlike in Kafka, a follower also sends a [`Report`] of what it has flushed.
 //!
 //! Record bytes are no part of the encoded values. They travel raw behind them
 //! ([`Payload`]), so that the leader's cached batches go to the socket, and from the
@@ -12,7 +12,7 @@
 use super::{Error, Payload};
 use crate::limits::SMALL_GROUP_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// Up to this many record bytes of one partition are copied out of a much larger frame, so that
@@ -28,7 +28,7 @@ pub struct FetchRequest {
     pub broker_epoch: BrokerEpoch,
     /// The session that this continues; 0 to begin one.
     pub session_id: i32,
-    /// The number of this request within the session. The first, which names every partition, has
+    /// The number of this request within the session. The first, which lists every partition, has
     /// 1.
     pub session_epoch: i32,
     /// Bytes of records that the response may have; one batch is sent even where it is larger.
@@ -38,7 +38,7 @@ pub struct FetchRequest {
     /// The partitions that are new to the session, or whose positions have changed.
     pub partitions: Vec<FetchPartition>,
     /// Partitions that leave the session.
-    pub forgotten: Vec<(TopicId, PartitionIndex)>,
+    pub forgotten: Vec<PartitionId>,
 }
 
 /// A follower's state in one partition.
@@ -275,7 +275,7 @@ impl FetchResponse {
     pub fn decode(payload: Payload) -> Result<Self, Error> {
         let mut response: Self = payload.decode()?;
         response.records = payload.into_raw();
-        let named = response.record_bytes_named();
+        let named = response.declared_record_bytes();
         let found: u64 = response.records.iter().map(|piece| piece.len() as u64).sum();
         if named != found {
             return Err(Error::Malformed(format!("{found} record bytes where {named} were named")));
@@ -283,9 +283,9 @@ impl FetchResponse {
         Ok(response)
     }
 
-    fn record_bytes_named(&self) -> u64 {
-        let named = |p: &FetchedPartition| p.outcome.as_ref().map_or(0, |f| f.record_bytes);
-        self.partitions.iter().map(|p| u64::from(named(p))).sum()
+    fn declared_record_bytes(&self) -> u64 {
+        let named = |partition: &FetchedPartition| partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes);
+        self.partitions.iter().map(|partition| u64::from(named(partition))).sum()
     }
 
     /// Pairs each partition with its record bytes, which are slices of the received frame. They are
@@ -296,28 +296,29 @@ impl FetchResponse {
     /// [`Error::Malformed`] when there are fewer bytes than the partitions say.
     pub fn into_partitions(self) -> Result<Vec<(FetchedPartition, Bytes)>, Error> {
         let frame_bytes: usize = self.records.iter().map(Bytes::len).sum();
-        // A large batch may be too large to be cached, and its neighbours must not keep it in memory.
+        // A large batch may be too large to be cached, and its neighbours must not keep it in
+        // memory.
         let mut fetched = self.partitions.iter().flat_map(|partition| &partition.outcome);
         let has_large = fetched.any(|partition| partition.record_bytes > CACHED_RECORD_BYTES_MAX);
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };
         let mut partitions = Vec::with_capacity(self.partitions.len());
         for partition in self.partitions {
-            let wanted = partition.outcome.as_ref().map_or(0, |f| f.record_bytes) as usize;
+            let wanted = partition.outcome.as_ref().map_or(0, |fetched| fetched.record_bytes) as usize;
             let bytes = pieces.take(wanted).ok_or_else(|| {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
-            let few = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
+            let should_copy = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
             // A small frame is not copied from, because its batches leave the tail cache together.
-            let few = few && frame_bytes > SMALL_GROUP_BYTES_MAX;
-            let few = few || (has_large && bytes.len() * 2 <= frame_bytes);
-            partitions.push((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }));
+            let should_copy = should_copy && frame_bytes > SMALL_GROUP_BYTES_MAX;
+            let should_copy = should_copy || (has_large && bytes.len() * 2 <= frame_bytes);
+            partitions.push((partition, if should_copy { Bytes::copy_from_slice(&bytes) } else { bytes }));
         }
         Ok(partitions)
     }
 }
 
-/// A topic id as one little-endian number. In a [`Payload`] that gives the same bytes as the array, which
-/// serde handles byte by byte.
+/// A topic id as one little-endian number. In a [`Payload`] that gives the same bytes as the array,
+/// which serde handles byte by byte.
 mod whole_id {
     use purlin_base::types::TopicId;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};

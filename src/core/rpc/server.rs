@@ -9,18 +9,18 @@
 use super::connect::peer::claim;
 use super::connect::{dial, relay};
 use super::dispatch::Calls;
-use super::gate::{Gate, Passed};
+use super::gate::{TlsGate, AcceptedSocket};
 use super::handshake::{
     Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
     write_response,
 };
-use super::live::{ConnectionSlot, OURS};
+use super::live::{ConnectionSlot, CLOSED_LOCALLY};
 use super::service::{
     Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,
 };
 use super::tls::{self, Io as _, Socket};
-use super::transport::{End, Transport};
+use super::transport::{CloseSignal, Transport};
 use super::{
     Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, bulk,
     frame_bytes_max, tunnel,
@@ -60,8 +60,8 @@ struct Inner<R, C, P> {
     identity: Arc<Identity>,
     handlers: Handlers<R, C, P>,
     bulk: Option<runtime::Handle>,
-    crowd: Mutex<Crowd>,
-    gate: Gate,
+    counts: Mutex<ConnectionCounts>,
+    gate: TlsGate,
 }
 
 /// A number of connections.
@@ -69,18 +69,18 @@ struct Inner<R, C, P> {
 struct Count {
     open: usize,
     /// Those of the connections that have not identified themselves yet.
-    nameless: usize,
+    unidentified: usize,
 }
 
 /// The counts of open connections, by which the port enforces its limits.
 #[derive(Debug, Default)]
-struct Crowd {
+struct ConnectionCounts {
     /// The port's share of the descriptors, if it has one.
     share: Option<usize>,
     all: Count,
     by_address: BTreeMap<IpAddr, Count>,
     /// When the last warning about an unknown caller was logged.
-    warned: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
@@ -89,8 +89,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     #[must_use]
     pub fn new(pool: Pool, handlers: Handlers<R, C, P>) -> Self {
         let identity = Arc::new(pool.identity());
-        let crowd = Mutex::default();
-        Self(Arc::new(Inner { pool, identity, handlers, bulk: None, crowd, gate: Gate::default() }))
+        let counts = Mutex::default();
+        Self(Arc::new(Inner { pool, identity, handlers, bulk: None, counts, gate: TlsGate::default() }))
     }
 
     /// Serves bulk connections on another runtime than the one that [`Server::serve`] runs on.
@@ -100,21 +100,21 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         let pool = pool.clone();
         let identity = Arc::clone(identity);
         let handlers = handlers.clone();
-        let crowd = Mutex::new(Crowd { share: self.0.crowd.lock().share, ..Crowd::default() });
+        let counts = Mutex::new(ConnectionCounts { share: self.0.counts.lock().share, ..ConnectionCounts::default() });
         Self(Arc::new(Inner {
             pool,
             identity,
             handlers,
             bulk: Some(runtime),
-            crowd,
-            gate: Gate::default(),
+            counts,
+            gate: TlsGate::default(),
         }))
     }
 
     /// Limits the port by its `share` of file descriptors. It accepts 1.5 times that many
     /// connections, of which at most half the share may be unidentified.
     pub fn within_descriptors(self, share: usize) -> Self {
-        self.0.crowd.lock().share = Some(share);
+        self.0.counts.lock().share = Some(share);
         self
     }
 
@@ -128,9 +128,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((socket, from)) => self.take(socket, from, &shutdown),
+                Ok((socket, from)) => self.accept_connection(socket, from, &shutdown),
                 Err(error) => {
-                    // The process is most likely out of descriptors. Without a pause, this loop would spin.
+                    // The process is most likely out of descriptors. Without a pause, this loop
+                    // would spin.
                     purlin_base::warn!(%error, "cannot accept a node's connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -138,16 +139,17 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         }
     }
 
-    fn take(&self, socket: TcpStream, from: SocketAddr, shutdown: &Shutdown) {
+    fn accept_connection(&self, socket: TcpStream, from: SocketAddr, shutdown: &Shutdown) {
         let inner = Arc::clone(&self.0);
-        match Seat::take(&inner, from.ip().to_canonical()) {
-            Ok(seat) => {
+        match ConnectionPermit::acquire(&inner, from.ip().to_canonical()) {
+            Ok(permit) => {
                 let shutdown = shutdown.clone();
-                spawn::spawn("rpc handshake", inner.receive(socket, from, seat, shutdown));
+                spawn::spawn("rpc handshake", inner.receive(socket, from, permit, shutdown));
             }
             Err(reason) => {
                 inner.warn(from, reason);
-                // The refusal is written without blocking, because a surplus connection is not worth a wait.
+                // The refusal is written without blocking, because a surplus connection is not
+                // worth a wait.
                 let refusal = Refusal::new((*inner.identity).clone(), Reason::Busy, reason);
                 let _ = socket.try_write(&response_bytes(&Err(refusal)));
             }
@@ -156,59 +158,59 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
 }
 
 /// A connection's share of the port's limits, which is released when it is dropped.
-struct Seat<R, C, P> {
+struct ConnectionPermit<R, C, P> {
     inner: Arc<Inner<R, C, P>>,
     address: IpAddr,
-    nameless: bool,
+    unidentified: bool,
 }
 
-impl<R, C, P> Seat<R, C, P> {
-    fn take(inner: &Arc<Inner<R, C, P>>, address: IpAddr) -> Result<Self, &'static str> {
-        let mut crowd = inner.crowd.lock();
-        let here = crowd.by_address.get(&address).copied().unwrap_or_default();
-        let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
+impl<R, C, P> ConnectionPermit<R, C, P> {
+    fn acquire(inner: &Arc<Inner<R, C, P>>, address: IpAddr) -> Result<Self, &'static str> {
+        let mut counts = inner.counts.lock();
+        let of_address = counts.by_address.get(&address).copied().unwrap_or_default();
+        let share = counts.share.unwrap_or(RPC_CONNECTIONS_MAX);
         // Pings and relays need connections beyond the share. Unidentified callers cannot use
         // those.
-        if crowd.all.open >= share + share / 2 {
+        if counts.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
-        if here.open >= RPC_CONNECTIONS_PER_ADDRESS_MAX {
+        if of_address.open >= RPC_CONNECTIONS_PER_ADDRESS_MAX {
             return Err("there are too many connections from this address");
         }
-        if crowd.all.nameless >= RPC_HANDSHAKES_MAX.min(share / 2) {
+        if counts.all.unidentified >= RPC_HANDSHAKES_MAX.min(share / 2) {
             return Err("too many connections have not said who they are");
         }
-        if here.nameless >= RPC_HANDSHAKES_PER_ADDRESS_MAX {
+        if of_address.unidentified >= RPC_HANDSHAKES_PER_ADDRESS_MAX {
             return Err("too many connections from this address have not said who they are");
         }
-        crowd.change(address, |count| {
+        counts.change(address, |count| {
             count.open += 1;
-            count.nameless += 1;
+            count.unidentified += 1;
         });
-        Ok(Self { inner: Arc::clone(inner), address, nameless: true })
+        Ok(Self { inner: Arc::clone(inner), address, unidentified: true })
     }
 
     /// Notes that the caller has identified itself.
-    fn named(&mut self) {
-        if std::mem::take(&mut self.nameless) {
-            self.inner.crowd.lock().change(self.address, |count| count.nameless -= 1);
+    fn mark_identified(&mut self) {
+        if std::mem::take(&mut self.unidentified) {
+            self.inner.counts.lock().change(self.address, |count| count.unidentified -= 1);
         }
     }
 }
 
-impl<R, C, P> Drop for Seat<R, C, P> {
+impl<R, C, P> Drop for ConnectionPermit<R, C, P> {
     fn drop(&mut self) {
-        self.named();
-        self.inner.crowd.lock().change(self.address, |count| count.open -= 1);
+        self.mark_identified();
+        self.inner.counts.lock().change(self.address, |count| count.open -= 1);
     }
 }
 
-impl Crowd {
+impl ConnectionCounts {
     fn change(&mut self, address: IpAddr, change: impl Fn(&mut Count)) {
         change(&mut self.all);
-        let here = self.by_address.entry(address).or_default();
-        change(here);
-        if here.open == 0 {
+        let of_address = self.by_address.entry(address).or_default();
+        change(of_address);
+        if of_address.open == 0 {
             self.by_address.remove(&address);
         }
     }
@@ -217,14 +219,14 @@ impl Crowd {
 impl<R, C, P> Inner<R, C, P> {
     /// Logs a refused connection, at bounded cost: hostile callers must not fill the log.
     fn warn(&self, from: SocketAddr, reason: &str) {
-        let mut crowd = self.crowd.lock();
-        let quiet = Duration::from_millis(RPC_BAD_HELLO_WARNING_MS);
-        if crowd.warned.is_none_or(|warned| warned.elapsed() >= quiet) {
-            crowd.warned = Some(Instant::now());
-            drop(crowd);
+        let mut counts = self.counts.lock();
+        let interval = Duration::from_millis(RPC_BAD_HELLO_WARNING_MS);
+        if counts.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= interval) {
+            counts.warned_at = Some(Instant::now());
+            drop(counts);
             purlin_base::warn!(%from, reason, "a connection to the rpc port was rejected");
         } else {
-            drop(crowd);
+            drop(counts);
             purlin_base::debug!(%from, reason, "a connection to the rpc port was rejected");
         }
     }
@@ -232,7 +234,7 @@ impl<R, C, P> Inner<R, C, P> {
 
 /// The address at which a caller can be reached. One that listens on all interfaces is reached at
 /// the address that it called from.
-fn reachable(rpc: String, from: SocketAddr) -> String {
+fn reachable_address(rpc: String, from: SocketAddr) -> String {
     match rpc.parse::<SocketAddr>() {
         Ok(listens) if listens.ip().is_unspecified() => {
             SocketAddr::new(from.ip().to_canonical(), listens.port()).to_string()
@@ -245,11 +247,11 @@ fn reachable(rpc: String, from: SocketAddr) -> String {
 /// progress. This is a macro, because the compiler sees that a service's futures are `Send` only if
 /// it knows the service.
 macro_rules! run {
-    ($socket:expr, $class:expr, $end:expr, $serve:expr, $request:ty, $response:ty) => {{
+    ($socket:expr, $class:expr, $close_signal:expr, $serve:expr, $request:ty, $response:ty) => {{
         let transport = Transport::<_, ClientMessage<$request>, Response<$response>>::new(
             $socket,
             frame_bytes_max($class),
-            $end.clone(),
+            $close_signal.clone(),
         );
         let calls_max = RPC_CALLS_PER_CONNECTION_MAX;
         let config = tarpc::server::Config { pending_response_buffer: calls_max };
@@ -265,12 +267,12 @@ macro_rules! run {
 }
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
-    /// Relays a connection that is meant for another node, and greets any other.
+    /// Relays a connection that is meant for another node, and runs the handshake on any other.
     async fn receive(
         self: Arc<Self>,
         mut socket: TcpStream,
         from: SocketAddr,
-        mut seat: Seat<R, C, P>,
+        mut permit: ConnectionPermit<R, C, P>,
         mut shutdown: Shutdown,
     ) {
         if let Err(error) = socket.set_nodelay(true) {
@@ -290,15 +292,15 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             () = shutdown.wait() => return,
             accepted = accepting => accepted,
         };
-        let (mut onward, order) = match accepted {
+        let (mut onward, relay_request) = match accepted {
             Ok(Ok(Some(relayed))) => relayed,
-            Ok(Ok(None)) => return self.greet(socket, from, until, seat, shutdown).await,
-            Ok(Err(error)) => return self.warn(from, &dial::plain(&error)),
+            Ok(Ok(None)) => return self.handshake_and_serve(socket, from, until, permit, shutdown).await,
+            Ok(Err(error)) => return self.warn(from, &dial::describe_io_error(&error)),
             Err(_) => return purlin_base::debug!(%from, "a connection timed out in the handshake"),
         };
-        seat.named();
-        let _inside = self.bulk.as_ref().filter(|_| order.is_bulk).map(runtime::Handle::enter);
-        if let Err(error) = socket.move_here().and_then(|()| onward.move_here()) {
+        permit.mark_identified();
+        let _runtime_guard = self.bulk.as_ref().filter(|_| relay_request.is_bulk).map(runtime::Handle::enter);
+        if let Err(error) = socket.move_to_current_runtime().and_then(|()| onward.move_to_current_runtime()) {
             return purlin_base::warn!(%from, %error, "a relayed connection was lost");
         }
         spawn::spawn("rpc relay", async move {
@@ -306,22 +308,22 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 () = shutdown.wait() => {}
                 () = relay::splice(socket, onward) => {}
             }
-            drop(seat);
+            drop(permit);
         });
     }
 
     /// Runs the handshake, and serves the caller if it passes.
-    async fn greet(
+    async fn handshake_and_serve(
         self: Arc<Self>,
         socket: TcpStream,
         from: SocketAddr,
         until: Instant,
-        mut seat: Seat<R, C, P>,
+        mut permit: ConnectionPermit<R, C, P>,
         mut shutdown: Shutdown,
     ) {
-        let end = End::default();
-        let shaking = timeout_at(until, async {
-            let passed: Option<Passed> = match &self.pool.live.trust {
+        let close_signal = CloseSignal::default();
+        let handshaking = timeout_at(until, async {
+            let passed: Option<AcceptedSocket> = match &self.pool.connection_table.trust {
                 Some(trust) => {
                     let is_refused = |node| self.handlers.control.refuses(node).is_some();
                     self.gate.pass(socket, from, trust, &self.identity, is_refused).await?
@@ -329,33 +331,33 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 None => Some((Box::new(socket), None)),
             };
             let Some((mut socket, peer)) = passed else { return Ok(None) };
-            let shaken = self.shake(&mut socket, from, peer.as_ref(), &end).await?;
-            Ok::<_, String>(shaken.map(|shaken| (socket, shaken)))
+            let verified = self.run_handshake(&mut socket, from, peer.as_ref(), &close_signal).await?;
+            Ok::<_, String>(verified.map(|verified| (socket, verified)))
         });
-        let shaken = tokio::select! {
+        let verified = tokio::select! {
             () = shutdown.wait() => return,
-            shaken = shaking => shaken,
+            verified = handshaking => verified,
         };
-        let (mut socket, (class, caller, slot)) = match shaken {
-            Ok(Ok(Some(shaken))) => shaken,
+        let (mut socket, (class, caller, slot)) = match verified {
+            Ok(Ok(Some(verified))) => verified,
             Ok(Ok(None)) => return,
             Ok(Err(reason)) => return self.warn(from, &reason),
             Err(_) => return purlin_base::debug!(%from, "a connection timed out in the handshake"),
         };
-        seat.named();
+        permit.mark_identified();
         if let Some(node) = caller.node {
-            self.pool.encourage(node);
+            self.pool.reset_backoff(node);
         }
         let has_records = matches!(class, Class::Bulk | Class::Probe);
         let Some(runtime) = self.bulk.clone().filter(|_| has_records) else {
-            return self.serve(socket, class, caller, slot, end, seat, shutdown).await;
+            return self.serve(socket, class, caller, slot, close_signal, permit, shutdown).await;
         };
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         // The socket is registered again, or this runtime would have to wake the other one for each
         // frame.
-        match socket.move_here() {
+        match socket.move_to_current_runtime() {
             Ok(()) => {
-                let connection = self.serve(socket, class, caller, slot, end, seat, shutdown);
+                let connection = self.serve(socket, class, caller, slot, close_signal, permit, shutdown);
                 spawn::spawn("rpc bulk connection", connection);
             }
             Err(error) => purlin_base::warn!(%from, %error, "a connection for records was lost"),
@@ -364,15 +366,15 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
 
     /// Runs the handshake. Returns `Ok(None)` if the caller wanted only the response, as a probe
     /// does.
-    async fn shake(
+    async fn run_handshake(
         &self,
         socket: &mut Socket,
         from: SocketAddr,
         peer: Option<&Subject>,
-        end: &End,
+        close_signal: &CloseSignal,
     ) -> Result<Option<(Class, Caller, Option<ConnectionSlot>)>, String> {
         let (class, hello) = match read_hello(socket).await {
-            Ok((class, hello)) => (class, Hello { rpc: reachable(hello.rpc, from), ..hello }),
+            Ok((class, hello)) => (class, Hello { rpc: reachable_address(hello.rpc, from), ..hello }),
             Err(hello_error) => {
                 let refusal = match &hello_error {
                     HelloError::TooNew => Some(Reason::Version),
@@ -388,8 +390,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         };
         // A tunnel passes the checks of any other connection between members.
         let checked = if tunnel::is_requested(class, &hello) { Class::Bulk } else { class };
-        let admitted = match self.look_at(checked, &hello, peer) {
-            Ok(version) => self.enter(checked, &hello, end).await.map(|slot| (version, slot)),
+        let admitted = match self.check_hello(checked, &hello, peer) {
+            Ok(version) => self.register_incarnation(checked, &hello, close_signal).await.map(|slot| (version, slot)),
             Err(refusal) => Err(refusal),
         };
         let (response, slot) = match admitted {
@@ -414,38 +416,38 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     }
 
     fn refusal(&self, reason: Reason, text: impl Into<String>) -> Refusal {
-        let versions = self.pool.live.versions();
+        let versions = self.pool.connection_table.versions();
         Refusal { versions, ..Refusal::new((*self.identity).clone(), reason, text) }
     }
 
     /// Checks whether the hello and the certificate allow this caller in, and returns the protocol
     /// version to use.
-    fn look_at(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
-        let own = self.pool.own();
-        let (oldest, newest) = self.pool.live.versions();
+    fn check_hello(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
+        let local = self.pool.own();
+        let (oldest, newest) = self.pool.connection_table.versions();
         // A probe is accepted in any version, so that every release can identify this node.
         let oldest = if class == Class::Probe { VERSIONS.0 } else { oldest };
         let version = hello.versions.1.min(newest);
         if version < hello.versions.0.max(oldest) {
-            if hello.cluster_id == Some(own.cluster_id) {
-                *self.pool.live.older_caller.lock() = Some(hello.rpc.clone());
+            if hello.cluster_id == Some(local.cluster_id) {
+                *self.pool.connection_table.older_caller.lock() = Some(hello.rpc.clone());
             }
             let text = format!("release {} speaks other protocol versions", dial::release());
             return Err(self.refusal(Reason::Version, text));
         }
-        if let Some(theirs) = hello.cluster_id.filter(|theirs| *theirs != own.cluster_id) {
-            let text = format!("this is cluster {}, not {theirs}", own.cluster_id);
+        if let Some(theirs) = hello.cluster_id.filter(|theirs| *theirs != local.cluster_id) {
+            let text = format!("this is cluster {}, not {theirs}", local.cluster_id);
             return Err(self.refusal(Reason::OtherCluster, text));
         }
-        if let Some(wanted) = hello.wanted.filter(|wanted| *wanted != own.node_id) {
-            let text = format!("this is node {}, not {wanted}", own.node_id);
+        if let Some(wanted) = hello.wanted.filter(|wanted| *wanted != local.node_id) {
+            let text = format!("this is node {}, not {wanted}", local.node_id);
             return Err(self.refusal(Reason::OtherNode, text));
         }
         if let (Some(node), Some(peer)) = (hello.node_id, peer)
             && peer.node != Some(node)
         {
             let text = format!("the certificate is for {peer}, not for node {node}");
-            return Err(self.refusal(Reason::NotAdmitted, tls::counted("wrong_name", text)));
+            return Err(self.refusal(Reason::NotAdmitted, tls::count_failure("wrong_name", text)));
         }
         let member = hello.cluster_id.is_some() && hello.node_id.is_some();
         if !member && !matches!(class, Class::Control | Class::Probe) {
@@ -456,7 +458,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             return Ok(version);
         }
         match hello.node_id.or(peer.and_then(|peer| peer.node)) {
-            Some(node) if node == own.node_id && hello.incarnation != own.incarnation => {
+            Some(node) if node == local.node_id && hello.incarnation != local.incarnation => {
                 let text = format!("this process is node {node} itself");
                 Err(self.refusal(Reason::Duplicate, text))
             }
@@ -473,15 +475,15 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         }
     }
 
-    /// Enters a member into the table of live incarnations.
-    async fn enter(
+    /// Registers a member in the table of live incarnations.
+    async fn register_incarnation(
         &self,
         class: Class,
         hello: &Hello,
-        end: &End,
+        close_signal: &CloseSignal,
     ) -> Result<Option<ConnectionSlot>, Refusal> {
         let (Some(node), true) = (hello.node_id, class != Class::Probe) else { return Ok(None) };
-        claim(&self.pool.live, node, hello.incarnation, &hello.rpc, class, end)
+        claim(&self.pool.connection_table, node, hello.incarnation, &hello.rpc, class, close_signal)
             .await
             .map(Some)
             .map_err(|text| self.refusal(Reason::Duplicate, text))
@@ -494,47 +496,47 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         class: Class,
         caller: Caller,
         slot: Option<ConnectionSlot>,
-        end: End,
-        seat: Seat<R, C, P>,
+        close_signal: CloseSignal,
+        permit: ConnectionPermit<R, C, P>,
         mut shutdown: Shutdown,
     ) {
         let Handlers { raft, control, replica } = self.handlers.clone();
-        let own = Arc::clone(&self.identity);
+        let local = Arc::clone(&self.identity);
         let relay = Arc::clone(&self.pool.relay);
         // A joining process has no node id, so its connection gets a time limit. Nothing else would
         // close it when its certificate is no longer trusted.
-        let is_temporary = caller.node.is_none() && self.pool.live.trust.is_some();
+        let is_temporary = caller.node.is_none() && self.pool.connection_table.trust.is_some();
         let serving = async {
             match class {
                 Class::Raft => {
-                    let calls = Calls { handler: raft, caller, own, relay };
-                    run!(socket, class, &end, calls.serve(), RaftRequest, RaftResponse);
+                    let calls = Calls { handler: raft, caller, local, relay };
+                    run!(socket, class, &close_signal, calls.serve(), RaftRequest, RaftResponse);
                 }
                 Class::Control => {
-                    let calls = Calls { handler: control, caller, own, relay };
-                    run!(socket, class, &end, calls.serve(), ClusterRequest, ClusterResponse);
+                    let calls = Calls { handler: control, caller, local, relay };
+                    run!(socket, class, &close_signal, calls.serve(), ClusterRequest, ClusterResponse);
                 }
                 Class::Bulk => {
-                    let calls = Calls { handler: replica, caller, own, relay };
+                    let calls = Calls { handler: replica, caller, local, relay };
                     let service = calls.serve();
                     let serve = move |request: Request<ReplicaRequest>| {
                         service.clone().serve(request.context, request.message).boxed()
                     };
-                    bulk::Connection::new(socket, end.clone(), Box::new(serve)).await;
+                    bulk::Connection::new(socket, close_signal.clone(), Box::new(serve)).await;
                 }
-                Class::Probe => self.pool.tunnels.serve(socket, end.clone()).await,
+                Class::Probe => self.pool.tunnels.serve(socket, close_signal.clone()).await,
             }
         };
         tokio::select! {
-            () = shutdown.wait() => end.set(OURS.to_owned()),
-            () = end.wait() => {}
+            () = shutdown.wait() => close_signal.set(CLOSED_LOCALLY.to_owned()),
+            () = close_signal.wait() => {}
             () = tokio::time::sleep(Duration::from_millis(JOIN_MS_MAX)), if is_temporary => {}
             () = serving => {}
         }
-        purlin_base::debug!(?class, reason = end.reason(), "a connection of a node ended");
+        purlin_base::debug!(?class, reason = close_signal.reason(), "a connection of a node ended");
         if let Some(slot) = slot {
-            slot.vacate(&end);
+            slot.release_and_report(&close_signal);
         }
-        drop(seat);
+        drop(permit);
     }
 }

@@ -4,7 +4,7 @@
 //! other nor miss each other. It accepts no call, so no other node counts this one as the owner of
 //! its id.
 
-use super::gate::Gate;
+use super::gate::TlsGate;
 use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_response};
 use super::protocol::STARTING;
 use super::tls::Socket;
@@ -24,12 +24,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Responds to probes, and refuses other connections as busy, until it is dropped.
 pub fn respond_while_starting<'a>(
     listener: &'a TcpListener,
-    own: &'a Identity,
+    local: &'a Identity,
     trust: Option<&'a Arc<Trust>>,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let gate = Gate::default();
-        let responding = |socket, from| respond(socket, from, &gate, own, trust).boxed();
+        let gate = TlsGate::default();
+        let responding = |socket, from| respond(socket, from, &gate, local, trust).boxed();
         accept_each(listener, responding).await;
     })
 }
@@ -57,21 +57,21 @@ pub(super) async fn accept_each<'a>(
 async fn respond(
     socket: TcpStream,
     from: SocketAddr,
-    gate: &Gate,
-    own: &Identity,
+    gate: &TlsGate,
+    local: &Identity,
     trust: Option<&Arc<Trust>>,
 ) -> Option<()> {
     socket.set_nodelay(true).ok()?;
     let mut socket: Socket = match trust {
         // Without its metadata, this node cannot tell who is a member.
-        Some(trust) => gate.pass(socket, from, trust, own, |_| true).await.ok()??.0,
+        Some(trust) => gate.pass(socket, from, trust, local, |_| true).await.ok()??.0,
         None => Box::new(socket),
     };
     let (class, hello) = read_hello(&mut socket).await.ok()?;
     let response = if class == Class::Probe && hello.cluster_id.is_none() {
-        Ok(Welcome { identity: own.clone(), version: hello.versions.1.min(STARTING) })
+        Ok(Welcome { identity: local.clone(), version: hello.versions.1.min(STARTING) })
     } else {
-        Err(Refusal::new(own.clone(), Reason::Busy, "the node is starting"))
+        Err(Refusal::new(local.clone(), Reason::Busy, "the node is starting"))
     };
     write_response(&mut socket, &response).await.ok()
 }

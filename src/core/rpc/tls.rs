@@ -23,7 +23,7 @@ pub(super) trait Io: AsyncRead + AsyncWrite + Unpin + Send {
     fn tcp(&mut self) -> &mut TcpStream;
 
     /// Registers the socket with the current runtime in place of its former one.
-    fn move_here(&mut self) -> io::Result<()> {
+    fn move_to_current_runtime(&mut self) -> io::Result<()> {
         let copy = self.tcp().as_fd().try_clone_to_owned()?;
         *self.tcp() = TcpStream::from_std(copy.into())?;
         Ok(())
@@ -49,7 +49,7 @@ impl Io for server::TlsStream<TcpStream> {
 }
 
 /// Counts a failure, and returns its message.
-pub(super) fn counted(reason: &'static str, message: impl std::fmt::Display) -> String {
+pub(super) fn count_failure(reason: &'static str, message: impl std::fmt::Display) -> String {
     metrics::tls_failed("rpc", reason);
     message.to_string()
 }
@@ -58,7 +58,7 @@ pub(super) fn counted(reason: &'static str, message: impl std::fmt::Display) -> 
 pub(super) fn explain(error: &io::Error) -> Option<String> {
     error.get_ref()?.downcast_ref::<rustls::Error>()?;
     let failure = Failure::of(error)?;
-    Some(counted(failure.reason, format_args!("TLS failed: {}", failure.message)))
+    Some(count_failure(failure.reason, format_args!("TLS failed: {}", failure.message)))
 }
 
 /// The ALPN entries of a call from the node at `rpc`.
@@ -91,5 +91,5 @@ pub(super) async fn accept(
 
 /// The identity in the certificate of the other end.
 pub(super) fn peer(credentials: &Credentials, session: &CommonState) -> Result<Subject, String> {
-    credentials.peer(session.peer_certificates()).map_err(|error| counted("wrong_name", error))
+    credentials.peer(session.peer_certificates()).map_err(|error| count_failure("wrong_name", error))
 }

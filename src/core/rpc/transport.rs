@@ -4,7 +4,7 @@
 //! nothing for `RPC_SILENCE_MS_MAX`, or can write nothing for `RPC_WRITE_STALL_MS_MAX`. Both sides
 //! thus close a half-open connection, even an idle one.
 //!
-//! A broken connection is a stream that ends; [`End`] says why.
+//! A broken connection is a stream that ends; [`CloseSignal`] says why.
 
 use super::frame::{Frame, FrameReader, FrameWriter, Kind};
 use super::frame_semaphore::FrameSemaphore;
@@ -27,15 +27,15 @@ const RPC_WRITE_QUEUE_BYTES_MAX: usize = 256 * 1024;
 
 /// Records that a connection has ended, and why. The transport and its owner share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct End(Arc<Ended>);
+pub(super) struct CloseSignal(Arc<CloseState>);
 
 #[derive(Debug, Default)]
-struct Ended {
+struct CloseState {
     reason: OnceLock<String>,
     notify: Notify,
 }
 
-impl End {
+impl CloseSignal {
     /// Why the connection ended; `None` while it is open.
     pub(super) fn reason(&self) -> Option<&str> {
         self.0.reason.get().map(String::as_str)
@@ -63,39 +63,39 @@ pub(super) struct Transport<Io, In, Out> {
     frame_semaphore: FrameSemaphore,
     writer: FrameWriter,
     length_max: usize,
-    beat: Pin<Box<Sleep>>,
+    ping_timer: Pin<Box<Sleep>>,
     /// Ping intervals since a byte was received.
-    quiet: u64,
+    silent_intervals: u64,
     /// Ping intervals for which queued bytes have not moved.
-    stuck: u64,
+    stalled_intervals: u64,
     /// Whether anything was written in this ping interval.
-    spoke: bool,
-    end: End,
+    has_written: bool,
+    close_signal: CloseSignal,
     types: PhantomData<fn(Out) -> In>,
 }
 
-const BEAT: Duration = Duration::from_millis(RPC_PING_MS);
+const PING_INTERVAL: Duration = Duration::from_millis(RPC_PING_MS);
 
 impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
     /// Carries frames of up to `length_max` bytes over `io`.
-    pub(super) fn new(io: Io, length_max: usize, end: End) -> Self {
+    pub(super) fn new(io: Io, length_max: usize, close_signal: CloseSignal) -> Self {
         Self {
             io,
             reader: FrameReader::new(length_max),
             frame_semaphore: FrameSemaphore::default(),
             writer: FrameWriter::default(),
             length_max,
-            beat: Box::pin(sleep(BEAT)),
-            quiet: 0,
-            stuck: 0,
-            spoke: false,
-            end,
+            ping_timer: Box::pin(sleep(PING_INTERVAL)),
+            silent_intervals: 0,
+            stalled_intervals: 0,
+            has_written: false,
+            close_signal,
             types: PhantomData,
         }
     }
 
     /// Makes the transport wait for `frame_semaphore` before it receives a huge frame.
-    pub(super) fn behind(self, frame_semaphore: FrameSemaphore) -> Self {
+    pub(super) fn with_frame_semaphore(self, frame_semaphore: FrameSemaphore) -> Self {
         Self { frame_semaphore, ..self }
     }
 
@@ -109,15 +109,15 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
     }
 
     /// Ends the stream at its next poll.
-    fn break_off(&mut self, reason: impl std::fmt::Display, cx: &mut Context<'_>) {
-        self.end.set(reason.to_string());
+    fn close_with(&mut self, reason: impl std::fmt::Display, cx: &mut Context<'_>) {
+        self.close_signal.set(reason.to_string());
         cx.waker().wake_by_ref();
     }
 
     /// Declines a call of a newer release. Other calls on the connection are unaffected.
     fn decline_unknown(&mut self, request: &Frame, cx: &mut Context<'_>) {
         if self.is_full() {
-            return self.break_off("the peer sends unknown calls and reads no responses", cx);
+            return self.close_with("the peer sends unknown calls and reads no responses", cx);
         }
         let call = request.call;
         let id = request.id;
@@ -128,14 +128,14 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.end.reason().is_some() {
+        if self.close_signal.reason().is_some() {
             return Poll::Ready(());
         }
         let before = self.writer.bytes();
         let outcome = self.writer.poll_write(&mut self.io, cx);
         if self.writer.bytes() < before {
-            self.spoke = true;
-            self.stuck = 0;
+            self.has_written = true;
+            self.stalled_intervals = 0;
         }
         // TLS holds back records that the socket did not take.
         let outcome = match outcome {
@@ -146,7 +146,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Ok(())) => Poll::Ready(()),
             Poll::Ready(Err(error)) => {
-                self.break_off(describe(&error), cx);
+                self.close_with(describe(&error), cx);
                 Poll::Ready(())
             }
         }
@@ -160,7 +160,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
                 Ok(Some(frame)) => return Poll::Ready(Some(self.frame_semaphore.pass(frame))),
                 Ok(None) => {}
                 Err(error) => {
-                    self.break_off(error, cx);
+                    self.close_with(error, cx);
                     return Poll::Ready(None);
                 }
             }
@@ -168,41 +168,41 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
             match self.reader.poll_fill(&mut self.io, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(0)) => {
-                    self.break_off("the other side closed the connection", cx);
+                    self.close_with("the other side closed the connection", cx);
                     return Poll::Ready(None);
                 }
-                Poll::Ready(Ok(_)) => self.quiet = 0,
+                Poll::Ready(Ok(_)) => self.silent_intervals = 0,
                 Poll::Ready(Err(error)) => {
-                    self.break_off(describe(&error), cx);
+                    self.close_with(describe(&error), cx);
                     return Poll::Ready(None);
                 }
             }
         }
     }
 
-    /// Sends pings and checks the timeouts. `read` says that all bytes that had arrived were read.
-    /// Only then does silence count, so that a pause of this process is not blamed on the other
-    /// side.
-    fn poll_beat(&mut self, cx: &mut Context<'_>, read: bool) {
-        while self.beat.as_mut().poll(cx).is_ready() {
-            self.beat.as_mut().reset(Instant::now() + BEAT);
-            if read {
-                self.quiet += 1;
+    /// Sends pings and checks the timeouts. `is_drained` means that all bytes that had arrived were
+    /// read. Only then does silence count, so that a pause of this process is not blamed on the
+    /// other side.
+    fn poll_ping_timer(&mut self, cx: &mut Context<'_>, is_drained: bool) {
+        while self.ping_timer.as_mut().poll(cx).is_ready() {
+            self.ping_timer.as_mut().reset(Instant::now() + PING_INTERVAL);
+            if is_drained {
+                self.silent_intervals += 1;
                 // The connection is idle, so it frees its spare buffers.
-                if self.quiet > 1 {
-                    self.reader.rest();
+                if self.silent_intervals > 1 {
+                    self.reader.release_spare_buffers();
                 }
             }
             if self.writer.bytes() > 0 {
-                self.stuck += 1;
-            } else if !std::mem::take(&mut self.spoke) {
+                self.stalled_intervals += 1;
+            } else if !std::mem::take(&mut self.has_written) {
                 self.writer.push(Frame::ping());
                 let _ = self.poll_send(cx);
             }
-            if self.quiet * RPC_PING_MS >= RPC_SILENCE_MS_MAX {
-                self.break_off(format!("nothing was heard for {RPC_SILENCE_MS_MAX} ms"), cx);
-            } else if self.stuck * RPC_PING_MS >= RPC_WRITE_STALL_MS_MAX {
-                self.break_off(format!("nothing was taken for {RPC_WRITE_STALL_MS_MAX} ms"), cx);
+            if self.silent_intervals * RPC_PING_MS >= RPC_SILENCE_MS_MAX {
+                self.close_with(format!("nothing was heard for {RPC_SILENCE_MS_MAX} ms"), cx);
+            } else if self.stalled_intervals * RPC_PING_MS >= RPC_WRITE_STALL_MS_MAX {
+                self.close_with(format!("nothing was taken for {RPC_WRITE_STALL_MS_MAX} ms"), cx);
             }
         }
     }
@@ -228,7 +228,7 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        if this.end.reason().is_some() {
+        if this.close_signal.reason().is_some() {
             return Poll::Ready(None);
         }
         match this.poll_frame(cx) {
@@ -239,14 +239,14 @@ where
             Poll::Ready(Some(frame)) => match In::from_frame(frame) {
                 Ok(message) => Poll::Ready(Some(Ok(message))),
                 Err(error) => {
-                    this.break_off(error, cx);
+                    this.close_with(error, cx);
                     Poll::Ready(None)
                 }
             },
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending => {
-                this.poll_beat(cx, !this.frame_semaphore.is_waiting());
-                if this.end.reason().is_some() { Poll::Ready(None) } else { Poll::Pending }
+                this.poll_ping_timer(cx, !this.frame_semaphore.is_waiting());
+                if this.close_signal.reason().is_some() { Poll::Ready(None) } else { Poll::Pending }
             }
         }
     }
@@ -267,14 +267,14 @@ where
         let full = this.is_full();
         if full {
             // A task that waits here may not read meanwhile, so pings must be sent from here too.
-            this.poll_beat(cx, false);
+            this.poll_ping_timer(cx, false);
         }
-        if full && this.end.reason().is_none() { Poll::Pending } else { Poll::Ready(Ok(())) }
+        if full && this.close_signal.reason().is_none() { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
     fn start_send(self: Pin<&mut Self>, message: Out) -> Result<(), Infallible> {
         let this = self.get_mut();
-        if this.end.reason().is_some() {
+        if this.close_signal.reason().is_some() {
             // The message is dropped before its ticket is marked, so a call counts as not sent.
             return Ok(());
         }
@@ -285,7 +285,7 @@ where
             // response. The caller must neither wait for it nor conclude that the call had no
             // effect.
             purlin_base::error!(length, this.length_max, "a response exceeds the frame limit");
-            this.end.set(format!("a response of {length} bytes exceeds the frame limit"));
+            this.close_signal.set(format!("a response of {length} bytes exceeds the frame limit"));
             return Ok(());
         }
         this.writer.push(frame);

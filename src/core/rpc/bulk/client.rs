@@ -1,14 +1,15 @@
 //! The client side of a bulk connection: each caller writes its own request, and the connection's
 //! task reads the responses.
 //!
-//! The time in which a large response trickles in does not count against any call. Otherwise a follower
-//! on a slow link would give up responses that are on their way, and its retries would queue behind them.
+//! The time in which a large response trickles in does not count against any call. Otherwise a
+//! follower on a slow link would give up responses that are on their way, and its retries would
+//! queue behind them.
 
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
-use crate::live::OURS;
+use crate::live::CLOSED_LOCALLY;
 use crate::service::{WireRequest, WireResponse};
 use crate::tls::Socket;
-use crate::transport::{End, Transport};
+use crate::transport::{CloseSignal, Transport};
 use futures::{SinkExt as _, StreamExt as _};
 use purlin_base::env::alarm::Alarm;
 use purlin_base::env::sync::Mutex;
@@ -50,14 +51,14 @@ struct State<Req, Resp> {
     /// When the large response that is being received began to arrive.
     receiving_since: Option<Instant>,
     alarm: Alarm,
-    end: End,
+    close_signal: CloseSignal,
 }
 
 /// Makes calls on one bulk connection. Dropping it ends the connection.
 pub(crate) struct Client<Req, Resp> {
     state: Weak<Mutex<State<Req, Resp>>>,
     permits: Semaphore,
-    end: End,
+    close_signal: CloseSignal,
 }
 
 impl<Req, Resp> fmt::Debug for Client<Req, Resp> {
@@ -68,7 +69,7 @@ impl<Req, Resp> fmt::Debug for Client<Req, Resp> {
 
 impl<Req, Resp> Drop for Client<Req, Resp> {
     fn drop(&mut self) {
-        self.end.set(OURS.to_owned());
+        self.close_signal.set(CLOSED_LOCALLY.to_owned());
     }
 }
 
@@ -76,7 +77,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
     /// Returns the client, and a future that must be polled for as long as the connection is used.
     pub(crate) fn new(
         transport: Wire<Req, Resp>,
-        end: End,
+        close_signal: CloseSignal,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let task = Waker::noop().clone();
         let (calls, next_id, alarm) = Default::default();
@@ -87,10 +88,10 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
             next_id,
             receiving_since: None,
             alarm,
-            end: end.clone(),
+            close_signal: close_signal.clone(),
         }));
         let client =
-            Self { state: Arc::downgrade(&state), permits: Semaphore::new(CALLS_MAX), end };
+            Self { state: Arc::downgrade(&state), permits: Semaphore::new(CALLS_MAX), close_signal };
         (client, poll_fn(move |cx| state.lock().poll(cx)))
     }
 
@@ -124,7 +125,7 @@ struct Cancellation<'a, Req: WireRequest, Resp: WireResponse>(&'a Client<Req, Re
 
 impl<Req: WireRequest, Resp: WireResponse> Drop for Cancellation<'_, Req, Resp> {
     fn drop(&mut self) {
-        self.0.with(|state| state.give_up(self.1));
+        self.0.with(|state| state.cancel(self.1));
     }
 }
 
@@ -154,11 +155,11 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         }
     }
 
-    fn give_up(&mut self, request_id: u64) {
+    fn cancel(&mut self, request_id: u64) {
         // A cancelled call no longer counts as in flight while its request stays queued, so the
         // queue could grow without bound.
         if self.transport.is_full() {
-            self.end.set("the peer reads requests too slowly".to_owned());
+            self.close_signal.set("the peer reads requests too slowly".to_owned());
         }
         self.finish(request_id, Err(RpcError::DeadlineExceeded));
         let Ok(()) = self.transport.start_send_unpin(ClientMessage::Cancel {
@@ -179,7 +180,7 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         while let Some((deadline, id)) = self.calls.iter().map(due).min()
             && self.alarm.has_passed(deadline, cx)
         {
-            self.give_up(id);
+            self.cancel(id);
         }
     }
 

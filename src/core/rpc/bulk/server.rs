@@ -6,7 +6,7 @@ use crate::handshake::Class;
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
 use crate::service::{ReplicaRequest, ReplicaResponse};
 use crate::tls::Socket;
-use crate::transport::{End, Transport};
+use crate::transport::{CloseSignal, Transport};
 use futures::future::BoxFuture;
 use futures::{SinkExt as _, StreamExt as _};
 use purlin_base::env::alarm::Alarm;
@@ -47,13 +47,13 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: Socket, end: End, service: Service) -> Self {
-        let transport = Transport::new(socket, frame_bytes_max(Class::Bulk), end);
+    pub(crate) fn new(socket: Socket, close_signal: CloseSignal, service: Service) -> Self {
+        let transport = Transport::new(socket, frame_bytes_max(Class::Bulk), close_signal);
         let (calls, unsent, signal, alarm) = Default::default();
         Self { transport, service, calls, unsent, signal, alarm }
     }
 
-    fn take(&mut self, message: ClientMessage<ReplicaRequest>) {
+    fn handle_message(&mut self, message: ClientMessage<ReplicaRequest>) {
         match message {
             ClientMessage::Request(request)
                 if self.calls.iter().any(|call| call.id == request.id) => {}
@@ -114,7 +114,7 @@ impl Connection {
                 && let Poll::Ready(next) = self.transport.poll_next_unpin(cx)
             {
                 let Some(Ok(message)) = next else { return Poll::Ready(()) };
-                self.take(message);
+                self.handle_message(message);
                 continue;
             }
             while let Some(first) = self.calls.iter().map(|call| call.deadline).min()

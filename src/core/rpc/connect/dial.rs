@@ -3,7 +3,7 @@
 //! Invariant: no call is sent here, so after any error the caller knows that its call was not
 //! carried out.
 
-use super::relay::{Order, Relay};
+use super::relay::{RelayRequest, Relay};
 use crate::Error;
 use crate::handshake::{
     self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
@@ -33,7 +33,7 @@ pub struct Own {
     pub rpc: String,
 }
 
-/// What a probe found.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Alive {
     /// A node responds, of whatever cluster.
@@ -50,12 +50,12 @@ pub(crate) fn release() -> String {
 }
 
 /// The hello of a member of a cluster.
-pub(crate) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
+pub(crate) fn member_hello(local: &Own, wanted: Option<NodeId>) -> Hello {
     Hello {
-        cluster_id: Some(own.cluster_id),
-        node_id: Some(own.node_id),
-        incarnation: own.incarnation,
-        rpc: own.rpc.clone(),
+        cluster_id: Some(local.cluster_id),
+        node_id: Some(local.node_id),
+        incarnation: local.incarnation,
+        rpc: local.rpc.clone(),
         release: release(),
         versions: VERSIONS,
         wanted,
@@ -63,7 +63,7 @@ pub(crate) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
 }
 
 /// The hello of a process that belongs to no cluster.
-pub(crate) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
+pub(crate) fn anonymous_hello(incarnation: IncarnationId, rpc: &str) -> Hello {
     Hello {
         cluster_id: None,
         node_id: None,
@@ -89,7 +89,7 @@ pub(crate) async fn dial(
 }
 
 /// The relay to connect through; `None` to connect directly.
-type Detour<'a> = Option<(&'a Relay, Order)>;
+type RelayRoute<'a> = Option<(&'a Relay, RelayRequest)>;
 
 /// As [`dial`], optionally through a relay. A relayed connection gets twice the time.
 pub(crate) async fn dial_by(
@@ -97,15 +97,15 @@ pub(crate) async fn dial_by(
     class: Class,
     hello: &Hello,
     trust: Option<&Trust>,
-    detour: Detour<'_>,
+    relay_route: RelayRoute<'_>,
 ) -> Result<(Socket, Welcome), Error> {
-    match greet_in_time(address, class, hello, trust, detour).await? {
-        (socket, Ok(welcome)) => check(address, hello, welcome).map(|welcome| (socket, welcome)),
+    match exchange_hello_in_time(address, class, hello, trust, relay_route).await? {
+        (socket, Ok(welcome)) => check_welcome(address, hello, welcome).map(|welcome| (socket, welcome)),
         (_, Err(refusal)) => Err(refused(address, hello, refusal)),
     }
 }
 
-type Greeted = (Socket, Result<Welcome, Refusal>);
+type HelloOutcome = (Socket, Result<Welcome, Refusal>);
 
 /// Why a hello got no response.
 enum HelloError {
@@ -116,29 +116,29 @@ enum HelloError {
     Response(NoResponse),
 }
 
-pub(crate) async fn greet_in_time(
+pub(crate) async fn exchange_hello_in_time(
     address: &str,
     class: Class,
     hello: &Hello,
     trust: Option<&Trust>,
-    detour: Detour<'_>,
-) -> Result<Greeted, Error> {
-    let limit_ms = RPC_CONNECT_MS_MAX * if detour.is_some() { 2 } else { 1 };
+    relay_route: RelayRoute<'_>,
+) -> Result<HelloOutcome, Error> {
+    let limit_ms = RPC_CONNECT_MS_MAX * if relay_route.is_some() { 2 } else { 1 };
     let until = Instant::now() + Duration::from_millis(limit_ms);
-    let reason = match timeout_at(until, greet(address, class, hello, trust, detour, until)).await {
-        Ok(Ok(greeted)) => return Ok(greeted),
+    let reason = match timeout_at(until, exchange_hello(address, class, hello, trust, relay_route, until)).await {
+        Ok(Ok(hello_outcome)) => return Ok(hello_outcome),
         Err(_) => format!("no response within {limit_ms} ms"),
-        Ok(Err(HelloError::Connect(error))) => plain(&error),
+        Ok(Err(HelloError::Connect(error))) => describe_io_error(&error),
         Ok(Err(HelloError::Untrusted(reason))) => reason,
         Ok(Err(HelloError::Closed(error))) => format!(
             "the TLS handshake was cut off ({}); if that node serves, and is not secure yet, \
              start this one with --allow-plaintext",
-            plain(&error)
+            describe_io_error(&error)
         ),
         Ok(Err(HelloError::Response(NoResponse::Nothing(error)))) => format!(
             "it closed the connection without a response ({}); \
              if that goes on, it may not be a node's rpc port",
-            plain(&error)
+            describe_io_error(&error)
         ),
         Ok(Err(HelloError::Response(NoResponse::Other(reason)))) => {
             return Err(Error::NotANode { address: address.to_owned(), reason });
@@ -147,7 +147,7 @@ pub(crate) async fn greet_in_time(
             return Err(Error::ProtocolVersion {
                 address: address.to_owned(),
                 theirs: "newer than this release knows".to_owned(),
-                ours: range(VERSIONS),
+                ours: describe_versions(VERSIONS),
                 ours_is_older: true,
             });
         }
@@ -157,24 +157,24 @@ pub(crate) async fn greet_in_time(
 
 /// Sends the hello and reads the response. With `trust` it uses TLS, and falls back to plaintext
 /// only where that is permitted.
-async fn greet(
+async fn exchange_hello(
     address: &str,
     class: Class,
     hello: &Hello,
     trust: Option<&Trust>,
-    detour: Detour<'_>,
+    relay_route: RelayRoute<'_>,
     until: Instant,
-) -> Result<Greeted, HelloError> {
+) -> Result<HelloOutcome, HelloError> {
     let bytes = handshake::hello_bytes(class, hello);
     let open = || async {
-        match detour {
-            Some((relay, order)) => relay.connect(order, until).await,
+        match relay_route {
+            Some((relay, relay_request)) => relay.connect(relay_request, until).await,
             None => connect(address, until).await,
         }
     };
     if let Some(trust) = trust {
         let socket = open().await.map_err(HelloError::Connect)?;
-        match greet_over_tls(socket, &bytes, &hello.rpc, trust).await {
+        match exchange_hello_over_tls(socket, &bytes, &hello.rpc, trust).await {
             Err(HelloError::Closed(_)) if trust.allows_plaintext() => {}
             outcome => return outcome,
         }
@@ -185,12 +185,12 @@ async fn greet(
     Ok((Box::new(socket), response))
 }
 
-async fn greet_over_tls(
+async fn exchange_hello_over_tls(
     socket: TcpStream,
     hello: &[u8],
     own_rpc: &str,
     trust: &Trust,
-) -> Result<Greeted, HelloError> {
+) -> Result<HelloOutcome, HelloError> {
     let credentials = trust.credentials();
     let connecting = tls::connect(socket, credentials.client(tls::peer_protocols(own_rpc)));
     let mut stream = connecting.await.map_err(|error| {
@@ -211,7 +211,7 @@ async fn greet_over_tls(
     let claimed = identity_in(&response).node_id;
     if peer.node != Some(claimed) {
         let reason = format!("it claims to be node {claimed}, but its certificate is for {peer}");
-        return Err(HelloError::Untrusted(tls::counted("wrong_name", reason)));
+        return Err(HelloError::Untrusted(tls::count_failure("wrong_name", reason)));
     }
     Ok((Box::new(stream), response))
 }
@@ -227,10 +227,10 @@ fn identity_in(response: &Result<Welcome, Refusal>) -> &Identity {
 pub(crate) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
     let mut failure = io::Error::other("the name has no address");
-    for (tried, one) in addresses.iter().enumerate() {
+    for (tried, socket_address) in addresses.iter().enumerate() {
         let left = until.saturating_duration_since(Instant::now());
         let share = left / u32::try_from(addresses.len() - tried).unwrap_or(1);
-        failure = match timeout(share, TcpStream::connect(one)).await {
+        failure = match timeout(share, TcpStream::connect(socket_address)).await {
             Ok(Ok(socket)) => {
                 socket.set_nodelay(true)?;
                 return Ok(socket);
@@ -242,8 +242,8 @@ pub(crate) async fn connect(address: &str, until: Instant) -> io::Result<TcpStre
     Err(failure)
 }
 
-/// An I/O error in words.
-pub(crate) fn plain(error: &io::Error) -> String {
+/// Describes an I/O error for a message.
+pub(crate) fn describe_io_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "the port is closed".to_owned(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -254,20 +254,20 @@ pub(crate) fn plain(error: &io::Error) -> String {
     }
 }
 
-fn range((oldest, newest): (u16, u16)) -> String {
+fn describe_versions((oldest, newest): (u16, u16)) -> String {
     if oldest == newest { oldest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
 /// Verifies the welcome against the hello, because the caller does not rely on the other node's
 /// checks.
-fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Error> {
+fn check_welcome(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Error> {
     let address = || address.to_owned();
     let (oldest, newest) = hello.versions;
     if !(oldest..=newest).contains(&welcome.version) {
         return Err(Error::ProtocolVersion {
             address: address(),
-            theirs: range((welcome.version, welcome.version)),
-            ours: range(hello.versions),
+            theirs: describe_versions((welcome.version, welcome.version)),
+            ours: describe_versions(hello.versions),
             ours_is_older: welcome.version > newest,
         });
     }
@@ -296,8 +296,8 @@ pub(crate) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
         }
         (Some(Reason::Version), _, _) => Error::ProtocolVersion {
             address,
-            theirs: format!("{} (release {})", range(refusal.versions), refusal.identity.version),
-            ours: format!("{} (release {})", range(hello.versions), hello.release),
+            theirs: format!("{} (release {})", describe_versions(refusal.versions), refusal.identity.version),
+            ours: format!("{} (release {})", describe_versions(hello.versions), hello.release),
             ours_is_older: refusal.versions.1 > hello.versions.1,
         },
         (Some(Reason::Removed), _, _) => Error::Removed { address, reason: refusal.text },
@@ -312,14 +312,14 @@ pub(crate) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
 /// # Errors
 /// See [`Error`].
 pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
-    let hello = hello_of_nobody(IncarnationId::ZERO, "");
-    match greet_in_time(address, Class::Probe, &hello, trust, None).await {
-        Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),
+    let hello = anonymous_hello(IncarnationId::ZERO, "");
+    match exchange_hello_in_time(address, Class::Probe, &hello, trust, None).await {
+        Ok((_, Ok(welcome))) => Ok(check_welcome(address, &hello, welcome)?.identity),
         Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::TlsRequired) => {
             Ok(refusal.identity)
         }
         Ok((_, Err(refusal))) => Err(refused(address, &hello, refusal)),
-        Err(error) => Err(name_the_port(address, error).await),
+        Err(error) => Err(detect_kafka_port(address, error).await),
     }
 }
 
@@ -331,27 +331,28 @@ pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identi
 
 /// As [`who_responds`], with what the process's protocol versions say about it.
 pub async fn sight(address: &str, trust: Option<&Trust>) -> Option<Sighting> {
-    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    let hello = anonymous_hello(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
-    let greeting = greet(address, Class::Probe, &hello, trust, None, connected_by);
+    let exchange = exchange_hello(address, Class::Probe, &hello, trust, None, connected_by);
     let within = Duration::from_millis(RPC_CONNECT_MS_MAX);
-    let (_, response) = timeout(within, greeting).await.ok()?.ok()?;
+    let (_, response) = timeout(within, exchange).await.ok()?.ok()?;
     Some(Sighting::of(response))
 }
 
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.
 pub(crate) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
-    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    let hello = anonymous_hello(IncarnationId::ZERO, "");
     match dial(address, Class::Probe, &hello, None).await {
         Ok((_, welcome)) => Ok(Some(welcome.identity.node_id)),
-        Err(error) => match name_the_port(address, error).await {
+        Err(error) => match detect_kafka_port(address, error).await {
             error @ Error::NotANode { .. } => Err(error),
             _ => Ok(None),
         },
     }
 }
 
-/// Who is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of TLS.
+/// Checks which node is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of
+/// TLS.
 pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
     let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
     let until = Instant::now() + time_limit;
@@ -359,11 +360,11 @@ pub(crate) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
 }
 
 async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
-    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    let hello = anonymous_hello(IncarnationId::ZERO, "");
     // A dying process resets the connections that wait to be accepted, and only the next attempt is
     // refused. So a reset is retried.
     for _ in 0..3 {
-        match greet(address, Class::Probe, &hello, trust, None, until).await {
+        match exchange_hello(address, Class::Probe, &hello, trust, None, until).await {
             Ok((_, response)) => return Alive::Responds(identity_in(&response).clone()),
             Err(HelloError::Connect(error)) => match error.kind() {
                 io::ErrorKind::ConnectionRefused => return Alive::Refused,
@@ -384,7 +385,7 @@ fn probe_pause() -> Duration {
 
 /// Improves the error if `address` is a Kafka client port, which is the commonest mix-up. Such a
 /// port closes without a response, so this sends it an ApiVersions request.
-pub(crate) async fn name_the_port(address: &str, error: Error) -> Error {
+pub(crate) async fn detect_kafka_port(address: &str, error: Error) -> Error {
     let silent =
         matches!(&error, Error::Unreachable { reason, .. } if reason.starts_with("it closed"));
     let time_limit = Duration::from_millis(RPC_CONNECT_MS_MAX);
@@ -399,10 +400,10 @@ pub(crate) async fn name_the_port(address: &str, error: Error) -> Error {
 
 async fn speaks_kafka(address: &str) -> bool {
     // ApiVersions, version 0, correlation id "PRLN", no client id.
-    const QUESTION: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
+    const API_VERSIONS_REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
     let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
     let Ok(mut socket) = connect(address, until).await else { return false };
     let mut response = [0; 8];
-    let is_sent = socket.write_all(&QUESTION).await.is_ok();
+    let is_sent = socket.write_all(&API_VERSIONS_REQUEST).await.is_ok();
     is_sent && socket.read_exact(&mut response).await.is_ok() && response.ends_with(b"PRLN")
 }

@@ -4,19 +4,19 @@
 //! - One attempt to connect runs at a time, and failed attempts back off.
 //! - A call is retried only if it was never sent, so this module delivers no call twice.
 
-use super::dial::{dial_by, hello_of, probe};
-use super::relay::{self, Order, Relay};
+use super::dial::{dial_by, member_hello, probe};
+use super::relay::{self, RelayRequest, Relay};
 use crate::handshake::{Class, Hello, Identity};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
-use crate::live::{ConnectionSlot, Live, OURS};
+use crate::live::{ConnectionSlot, ConnectionTable, CLOSED_LOCALLY};
 use crate::service::{
     Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
 };
 use crate::tls::Socket;
-use crate::transport::{End, Transport};
+use crate::transport::{CloseSignal, Transport};
 use crate::{Alive, Error, Own, Payload, Service, bulk, frame_bytes_max, replica};
 use futures::FutureExt as _;
 use purlin_base::env::backoff::Backoff;
@@ -30,6 +30,7 @@ use tarpc::client::RpcError;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+/// The client side of a connection: tarpc's own, or the lighter one for bulk calls.
 #[derive(Debug)]
 pub(crate) enum Channel<Req, Resp> {
     Dispatched(tarpc::client::Channel<Req, Resp>),
@@ -40,11 +41,11 @@ pub(crate) enum Channel<Req, Resp> {
 #[derive(Debug)]
 struct Link<Req, Resp> {
     channel: Channel<Req, Resp>,
-    end: End,
+    close_signal: CloseSignal,
     since: Instant,
 }
 
-type Dialled<Req, Resp> = Result<Arc<Link<Req, Resp>>, Error>;
+type DialResult<Req, Resp> = Result<Arc<Link<Req, Resp>>, Error>;
 
 /// Holds the connection of one class to one node, and opens it again when it is lost.
 #[derive(Debug)]
@@ -52,12 +53,12 @@ pub(crate) struct Slot<Req, Resp> {
     pub(crate) node: NodeId,
     pub(crate) address: String,
     class: Class,
-    own: Arc<Own>,
-    live: Arc<Live>,
+    local: Arc<Own>,
+    connection_table: Arc<ConnectionTable>,
     relay: Option<Arc<Relay>>,
     state: Mutex<State<Req, Resp>>,
     /// Wakes calls that wait for the next attempt to connect.
-    sooner: Notify,
+    backoff_reset: Notify,
     /// Ends an attempt to connect by an outdated route.
     rerouted: Notify,
 }
@@ -72,14 +73,14 @@ struct State<Req, Resp> {
 #[derive(Debug)]
 enum Phase<Req, Resp> {
     Idle,
-    Dialling(watch::Receiver<Option<Dialled<Req, Resp>>>),
+    Dialling(watch::Receiver<Option<DialResult<Req, Resp>>>),
     Open(Arc<Link<Req, Resp>>),
 }
 
 /// What a call does to get its connection.
-enum Step<Req, Resp> {
+enum ConnectStep<Req, Resp> {
     Use(Arc<Link<Req, Resp>>),
-    Await(watch::Receiver<Option<Dialled<Req, Resp>>>),
+    Await(watch::Receiver<Option<DialResult<Req, Resp>>>),
     Pause(Instant),
 }
 
@@ -88,7 +89,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         node: NodeId,
         address: &str,
         class: Class,
-        (own, live, relay): Origin<'_>,
+        (local, connection_table, relay): DialContext<'_>,
     ) -> Arc<Self> {
         let state = State {
             phase: Phase::Idle,
@@ -99,11 +100,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
             node,
             address: address.to_owned(),
             class,
-            own: Arc::clone(own),
-            live: Arc::clone(live),
+            local: Arc::clone(local),
+            connection_table: Arc::clone(connection_table),
             relay: relay.cloned(),
             state: Mutex::new(state),
-            sooner: Notify::new(),
+            backoff_reset: Notify::new(),
             rerouted: Notify::new(),
         })
     }
@@ -111,29 +112,29 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     /// Closes the connection, if there is one.
     pub(crate) fn close(&self) {
         if let Phase::Open(link) = &self.state.lock().phase {
-            link.end.set(OURS.to_owned());
+            link.close_signal.set(CLOSED_LOCALLY.to_owned());
         }
     }
 
     /// Resets the backoff, because the node is known to be up.
-    pub(crate) fn encourage(&self) {
+    pub(crate) fn reset_backoff(&self) {
         let mut state = self.state.lock();
         state.backoff.reset();
         state.not_before = Instant::now();
         drop(state);
-        self.sooner.notify_waiters();
+        self.backoff_reset.notify_waiters();
     }
 
-    /// The route has changed: the next call connects again, at once.
+    /// Closes the connection after a change of route, so that the next call connects again at once.
     pub(crate) fn reroute(&self) {
         let mut state = self.state.lock();
         if let Phase::Open(link) = &state.phase {
-            link.end.set(OURS.to_owned());
+            link.close_signal.set(CLOSED_LOCALLY.to_owned());
             state.phase = Phase::Idle;
         }
         drop(state);
         self.rerouted.notify_waiters();
-        self.encourage();
+        self.reset_backoff();
     }
 
     /// The node that a new connection would go through, if any.
@@ -142,34 +143,35 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     /// The open connection, or a new one.
-    async fn link(self: &Arc<Self>) -> Dialled<Req, Resp> {
+    async fn link(self: &Arc<Self>) -> DialResult<Req, Resp> {
         loop {
-            let sooner = self.sooner.notified();
+            let backoff_reset = self.backoff_reset.notified();
             match self.step() {
-                Step::Use(link) => return Ok(link),
-                Step::Await(mut outcome) => {
+                ConnectStep::Use(link) => return Ok(link),
+                ConnectStep::Await(mut outcome) => {
                     // All waiting calls share one attempt to connect.
-                    return match outcome.wait_for(Option::is_some).await.map(|o| o.clone()) {
+                    return match outcome.wait_for(Option::is_some).await.map(|result| result.clone()) {
                         Ok(Some(dialled)) => dialled,
                         _ => Err(self.unreachable("the attempt to connect was given up")),
                     };
                 }
-                Step::Pause(until) => tokio::select! {
+                ConnectStep::Pause(until) => tokio::select! {
                     () = sleep_until(until) => {}
-                    () = sooner => {}
+                    () = backoff_reset => {}
                 },
             }
         }
     }
 
-    fn step(self: &Arc<Self>) -> Step<Req, Resp> {
+    fn step(self: &Arc<Self>) -> ConnectStep<Req, Resp> {
         let mut state = self.state.lock();
         match &state.phase {
-            Phase::Open(link) if link.end.reason().is_none() => {
-                return Step::Use(Arc::clone(link));
+            Phase::Open(link) if link.close_signal.reason().is_none() => {
+                return ConnectStep::Use(Arc::clone(link));
             }
             Phase::Open(link) => {
-                // A connection that ended early counts as a failure, or it would cause a storm of attempts.
+                // A connection that ended early counts as a failure, or it would cause a storm of
+                // attempts.
                 let lasted = link.since.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
                 state.phase = Phase::Idle;
                 if lasted {
@@ -179,11 +181,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                     state.fail();
                 }
             }
-            Phase::Dialling(outcome) => return Step::Await(outcome.clone()),
+            Phase::Dialling(outcome) => return ConnectStep::Await(outcome.clone()),
             Phase::Idle => {}
         }
         if state.not_before > Instant::now() {
-            return Step::Pause(state.not_before);
+            return ConnectStep::Pause(state.not_before);
         }
         let (sender, outcome) = watch::channel(None);
         state.phase = Phase::Dialling(outcome.clone());
@@ -199,16 +201,16 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                     () = rerouted => {}
                 }
             };
-            slot.settle(&dialled);
+            slot.record_dial_result(&dialled);
             if slot.via() != via {
                 slot.reroute();
             }
             sender.send_replace(Some(dialled));
         });
-        Step::Await(outcome)
+        ConnectStep::Await(outcome)
     }
 
-    fn settle(&self, dialled: &Dialled<Req, Resp>) {
+    fn record_dial_result(&self, dialled: &DialResult<Req, Resp>) {
         let mut state = self.state.lock();
         match dialled {
             Ok(link) => state.phase = Phase::Open(Arc::clone(link)),
@@ -220,22 +222,22 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         }
     }
 
-    async fn open(&self, is_relayed: bool) -> Dialled<Req, Resp> {
-        let versions = self.live.versions();
-        let hello = Hello { versions, ..hello_of(&self.own, Some(self.node)) };
-        let trust = self.live.trust.as_deref();
+    async fn open(&self, is_relayed: bool) -> DialResult<Req, Resp> {
+        let versions = self.connection_table.versions();
+        let hello = Hello { versions, ..member_hello(&self.local, Some(self.node)) };
+        let trust = self.connection_table.trust.as_deref();
         let relay = self.relay.as_deref().filter(|_| is_relayed);
-        let detour = relay.map(|relay| (relay, Order::new(self.node, self.class)));
-        let (socket, welcome) = dial_by(&self.address, self.class, &hello, trust, detour).await?;
-        let end = End::default();
+        let relay_route = relay.map(|relay| (relay, RelayRequest::new(self.node, self.class)));
+        let (socket, welcome) = dial_by(&self.address, self.class, &hello, trust, relay_route).await?;
+        let close_signal = CloseSignal::default();
         let incarnation = welcome.identity.incarnation;
-        let slot = claim(&self.live, self.node, incarnation, &self.address, self.class, &end).await;
+        let slot = claim(&self.connection_table, self.node, incarnation, &self.address, self.class, &close_signal).await;
         let slot = slot.map_err(|reason| Error::Refused {
             address: self.address.clone(),
             reason: format!("two processes are node {}: {reason}", self.node),
         })?;
-        let channel = start(socket, self.class, end.clone(), Some(slot));
-        Ok(Arc::new(Link { channel, end, since: Instant::now() }))
+        let channel = start_client(socket, self.class, close_signal.clone(), Some(slot));
+        Ok(Arc::new(Link { channel, close_signal, since: Instant::now() }))
     }
 
     fn unreachable(&self, reason: &str) -> Error {
@@ -247,25 +249,26 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         self: &Arc<Self>,
         payload: Payload,
         deadline: Duration,
-        make: fn(Call) -> Req,
-        take: fn(Resp) -> Option<CallResponse>,
+        to_request: fn(Call) -> Req,
+        from_response: fn(Resp) -> Option<CallResponse>,
     ) -> Result<Payload, Error> {
-        fits(&payload, self.class)?;
+        check_size(&payload, self.class)?;
         let until = Instant::now() + deadline.min(Duration::from_millis(RPC_DEADLINE_MS_MAX));
         let mut retried = false;
         loop {
             let link = match self.step() {
-                Step::Use(link) => link,
+                ConnectStep::Use(link) => link,
                 _ => Box::pin(timeout_at(until, self.link()))
                     .await
                     .map_err(|_| self.unreachable("no connection before the deadline"))??,
             };
             let outcome =
-                call_over(&link.channel, &self.address, &payload, until, make, take).await;
+                call_over(&link.channel, &self.address, &payload, until, to_request, from_response).await;
             match outcome {
-                // The connection was lost unnoticed, and this call was never sent, so a retry is safe.
+                // The connection was lost unnoticed, and this call was never sent, so a retry is
+                // safe.
                 Err(Error::Unreachable { .. }) if !retried && Instant::now() < until => {
-                    link.end.set("its calls go nowhere".to_owned());
+                    link.close_signal.set("its calls go nowhere".to_owned());
                     retried = true;
                 }
                 outcome => return outcome,
@@ -285,9 +288,9 @@ impl<Req, Resp> State<Req, Resp> {
 
 /// The slots of one class of connection, by node.
 #[derive(Debug)]
-pub(crate) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
+pub(crate) struct PeerSlots<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
 
-impl<Req, Resp> Default for SlotsOf<Req, Resp> {
+impl<Req, Resp> Default for PeerSlots<Req, Resp> {
     fn default() -> Self {
         Self(Mutex::default())
     }
@@ -295,9 +298,9 @@ impl<Req, Resp> Default for SlotsOf<Req, Resp> {
 
 /// What a slot needs to connect: the identity, the connection table and the routes. Without routes
 /// it always connects directly.
-pub(crate) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
+pub(crate) type DialContext<'a> = (&'a Arc<Own>, &'a Arc<ConnectionTable>, Option<&'a Arc<Relay>>);
 
-impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
+impl<Req: WireRequest, Resp: WireResponse> PeerSlots<Req, Resp> {
     /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
     /// whose connection is closed.
     pub(crate) fn of(
@@ -305,7 +308,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
         node: NodeId,
         address: &str,
         class: Class,
-        origin: Origin<'_>,
+        dial_context: DialContext<'_>,
     ) -> Arc<Slot<Req, Resp>> {
         let mut slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
@@ -314,15 +317,15 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
             }
             slot.close();
         }
-        let slot = Slot::new(node, address, class, origin);
+        let slot = Slot::new(node, address, class, dial_context);
         slots.insert(node, Arc::clone(&slot));
         slot
     }
 
-    pub(crate) fn encourage(&self, node: NodeId) {
+    pub(crate) fn reset_backoff(&self, node: NodeId) {
         let slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
-            slot.encourage();
+            slot.reset_backoff();
         }
     }
 
@@ -342,7 +345,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
 }
 
 /// Fails if the payload exceeds the frame limit of the other side.
-pub(crate) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
+pub(crate) fn check_size(payload: &Payload, class: Class) -> Result<(), Error> {
     // The margin is for the frame's header.
     let bytes = payload.length();
     let bytes_max = frame_bytes_max(class) - 1024;
@@ -361,43 +364,43 @@ pub fn is_duplicate(error: &Error) -> bool {
 /// Registers a connection in the table of live incarnations. If another incarnation holds the node
 /// id, it is probed, and evicted unless it responds.
 pub(crate) async fn claim(
-    live: &Arc<Live>,
+    connection_table: &Arc<ConnectionTable>,
     node: NodeId,
     incarnation: IncarnationId,
     rpc: &str,
     class: Class,
-    end: &End,
+    close_signal: &CloseSignal,
 ) -> Result<ConnectionSlot, String> {
     // The claim is repeated, because another incarnation may register during the probe.
     for _ in 0..3 {
-        let competitor = match live.claim(node, incarnation, rpc, class, end.clone()) {
+        let competitor = match connection_table.claim(node, incarnation, rpc, class, close_signal.clone()) {
             Ok(slot) => return Ok(slot),
             Err(competitor) => competitor,
         };
-        match probe(&competitor.rpc, live.trust.as_deref()).await {
-            Alive::Responds(found)
-                if found.incarnation == competitor.incarnation && found.node_id == node =>
+        match probe(&competitor.rpc, connection_table.trust.as_deref()).await {
+            Alive::Responds(identity)
+                if identity.incarnation == competitor.incarnation && identity.node_id == node =>
             {
                 return Err(format!("{DUPLICATE} {}", competitor.rpc));
             }
-            _ => live.evict(node, Some(competitor.incarnation)),
+            _ => connection_table.evict(node, Some(competitor.incarnation)),
         }
     }
     Err("several processes claim that id at once".to_owned())
 }
 
 /// Starts the client side of a connection on the current runtime.
-pub(crate) fn start<Req: WireRequest, Resp: WireResponse>(
+pub(crate) fn start_client<Req: WireRequest, Resp: WireResponse>(
     socket: Socket,
     class: Class,
-    end: End,
+    close_signal: CloseSignal,
     slot: Option<ConnectionSlot>,
 ) -> Channel<Req, Resp> {
-    let transport = Transport::new(socket, frame_bytes_max(class), end.clone());
+    let transport = Transport::new(socket, frame_bytes_max(class), close_signal.clone());
     let (client, dispatch) = if class == Class::Bulk {
         let transport = transport
-            .behind(slot.as_ref().map(ConnectionSlot::frame_semaphore).unwrap_or_default());
-        let (client, dispatch) = bulk::Client::new(transport, end.clone());
+            .with_frame_semaphore(slot.as_ref().map(ConnectionSlot::frame_semaphore).unwrap_or_default());
+        let (client, dispatch) = bulk::Client::new(transport, close_signal.clone());
         (Channel::Bulk(client), dispatch.boxed())
     } else {
         let mut config = tarpc::client::Config::default();
@@ -410,13 +413,13 @@ pub(crate) fn start<Req: WireRequest, Resp: WireResponse>(
         tokio::select! {
             // The transport never fails: a broken connection is one that ended.
             () = dispatch => {}
-            () = end.wait() => {}
+            () = close_signal.wait() => {}
         }
         // If no reason is recorded yet, this node has dropped its last handle.
-        end.set(OURS.to_owned());
-        purlin_base::debug!(?class, reason = end.reason(), "a connection to a node ended");
+        close_signal.set(CLOSED_LOCALLY.to_owned());
+        purlin_base::debug!(?class, reason = close_signal.reason(), "a connection to a node ended");
         if let Some(slot) = slot {
-            slot.vacate(&end);
+            slot.release_and_report(&close_signal);
         }
     });
     client
@@ -428,13 +431,13 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     address: &str,
     payload: &Payload,
     until: Instant,
-    make: fn(Call) -> Req,
-    take: fn(Resp) -> Option<CallResponse>,
+    to_request: fn(Call) -> Req,
+    from_response: fn(Resp) -> Option<CallResponse>,
 ) -> Result<Payload, Error> {
     let ticket = Ticket::default();
-    let call = make(Call { payload: payload.clone(), ticket: ticket.clone() });
+    let call = to_request(Call { payload: payload.clone(), ticket: ticket.clone() });
     let context = context_until(until.into_std());
-    let lost = |ticket: &Ticket, reason: &str| {
+    let to_error = |ticket: &Ticket, reason: &str| {
         let address = address.to_owned();
         let reason = reason.to_owned();
         if ticket.withdraw() {
@@ -451,18 +454,18 @@ pub(crate) async fn call_over<Req: WireRequest, Resp: WireResponse>(
         Channel::Bulk(client) => Ok(client.call(context, call).await),
     };
     match outcome {
-        Ok(Ok(response)) => match take(response) {
+        Ok(Ok(response)) => match from_response(response) {
             Some(Ok(payload)) => Ok(payload),
             Some(Err(declined)) => {
                 Err(Error::Declined { address: address.to_owned(), reason: declined.0 })
             }
-            None => Err(lost(&ticket, "it sent an unexpected response")),
+            None => Err(to_error(&ticket, "it sent an unexpected response")),
         },
         Ok(Err(RpcError::Server(error))) => {
             Err(Error::Declined { address: address.to_owned(), reason: error.detail })
         }
-        Ok(Err(RpcError::DeadlineExceeded)) | Err(_) => Err(lost(&ticket, "the deadline passed")),
-        Ok(Err(_)) => Err(lost(&ticket, "the connection was lost")),
+        Ok(Err(RpcError::DeadlineExceeded)) | Err(_) => Err(to_error(&ticket, "the deadline passed")),
+        Ok(Err(_)) => Err(to_error(&ticket, "the connection was lost")),
     }
 }
 
@@ -564,11 +567,11 @@ impl ControlPeer {
     /// Gets a ticket for one relayed connection.
     pub(crate) async fn ticket(
         &self,
-        order: Order,
+        relay_request: RelayRequest,
         deadline: Duration,
     ) -> Result<relay::Ticket, Error> {
-        let order = Payload::encode(&order);
-        call!(self.0, order, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
+        let relay_request = Payload::encode(&relay_request);
+        call!(self.0, relay_request, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
     pub(crate) async fn service(

@@ -18,11 +18,11 @@
 //! - A relay connects only to addresses from its own routes.
 
 use super::dial;
-use super::peer::{ControlPeer, SlotsOf};
+use super::peer::{ControlPeer, PeerSlots};
 use crate::handshake::Class;
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::RELAYS_MAX;
-use crate::live::Live;
+use crate::live::ConnectionTable;
 use crate::service::{ClusterRequest, ClusterResponse};
 use crate::{Declined, Own};
 use futures::future::BoxFuture;
@@ -61,14 +61,14 @@ pub struct Hop {
 
 /// The relayed connection that a ticket allows.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RelayRequest {
     pub(crate) target: NodeId,
     pub(crate) is_bulk: bool,
     /// How many more nodes may relay it. Routes can form a loop for a moment.
     relays_left: u8,
 }
 
-impl Order {
+impl RelayRequest {
     pub(crate) fn new(target: NodeId, class: Class) -> Self {
         Self { target, is_bulk: class == Class::Bulk, relays_left: RELAYS_MAX }
     }
@@ -77,24 +77,24 @@ impl Order {
 /// The routes of one node, and the tickets that it has issued.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    own: Arc<Own>,
-    live: Arc<Live>,
+    local: Arc<Own>,
+    connection_table: Arc<ConnectionTable>,
     /// Connections that are never relayed.
-    pub(crate) direct: SlotsOf<ClusterRequest, ClusterResponse>,
+    pub(crate) direct: PeerSlots<ClusterRequest, ClusterResponse>,
     routes: Mutex<BTreeMap<NodeId, Hop>>,
-    tickets: Mutex<BTreeMap<Ticket, (Instant, Order)>>,
+    tickets: Mutex<BTreeMap<Ticket, (Instant, RelayRequest)>>,
 }
 
 impl Relay {
-    pub(crate) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
+    pub(crate) fn new(local: Arc<Own>, connection_table: Arc<ConnectionTable>) -> Arc<Self> {
         let routes = Mutex::default();
         let tickets = Mutex::default();
-        Arc::new(Self { own, live, direct: SlotsOf::default(), routes, tickets })
+        Arc::new(Self { local, connection_table, direct: PeerSlots::default(), routes, tickets })
     }
 
     /// Control calls to `node` on a connection that is never relayed.
     pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
-        ControlPeer(self.direct.of(node, address, Class::Control, (&self.own, &self.live, None)))
+        ControlPeer(self.direct.of(node, address, Class::Control, (&self.local, &self.connection_table, None)))
     }
 
     /// The node that connections to `target` go through, if any.
@@ -104,18 +104,18 @@ impl Relay {
 
     /// Replaces the routes, and returns the peers whose connections must be made again.
     pub(crate) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) -> Vec<NodeId> {
-        let mut known = self.routes.lock();
+        let mut current = self.routes.lock();
         let mut changed = Vec::new();
         for (target, hop) in &routes {
-            if known.get(target).map_or(*target, |before| before.node) != hop.node {
+            if current.get(target).map_or(*target, |before| before.node) != hop.node {
                 changed.push(*target);
             }
         }
-        *known = routes;
+        *current = routes;
         changed
     }
 
-    pub(crate) fn issue(&self, order: Order) -> Result<Ticket, Declined> {
+    pub(crate) fn issue(&self, relay_request: RelayRequest) -> Result<Ticket, Declined> {
         let mut tickets = self.tickets.lock();
         let now = Instant::now();
         tickets.retain(|_, (until, _)| *until > now);
@@ -123,28 +123,28 @@ impl Relay {
             return Err(Declined("too many relayed connections are being made".to_owned()));
         }
         let ticket = rng::id_bytes();
-        tickets.insert(ticket, (now + Duration::from_millis(TICKET_MS), order));
+        tickets.insert(ticket, (now + Duration::from_millis(TICKET_MS), relay_request));
         Ok(ticket)
     }
 
-    /// A socket that ends at the order's target. Boxed, because connecting makes a call.
+    /// A socket that ends at the request's target. Boxed, because connecting makes a call.
     pub(crate) fn connect(
         &self,
-        order: Order,
+        relay_request: RelayRequest,
         until: Instant,
     ) -> BoxFuture<'_, io::Result<TcpStream>> {
         Box::pin(async move {
-            let hop = self.routes.lock().get(&order.target).cloned();
+            let hop = self.routes.lock().get(&relay_request.target).cloned();
             let Hop { node, address } = hop.ok_or_else(|| io::Error::other("no route"))?;
-            let failed = |what: &dyn std::fmt::Display| {
-                io::Error::other(format!("node {node} does not relay: {what}"))
+            let failed = |cause: &dyn std::fmt::Display| {
+                io::Error::other(format!("node {node} does not relay: {cause}"))
             };
             let left = until.saturating_duration_since(Instant::now());
-            let ticket = self.direct(node, &address).ticket(order, left).await;
+            let ticket = self.direct(node, &address).ticket(relay_request, left).await;
             let ticket = ticket.map_err(|error| failed(&error))?;
             let presenting = async {
                 let mut socket = dial::connect(&address, until).await?;
-                socket.write_all(&preface(&ticket, &self.own.rpc)).await?;
+                socket.write_all(&preface(&ticket, &self.local.rpc)).await?;
                 match socket.read_u8().await? {
                     0 => Ok(socket),
                     // Any other byte begins a refusal, which a port sends unasked only if it is
@@ -154,7 +154,7 @@ impl Relay {
                     }
                 }
             };
-            presenting.await.map_err(|error| failed(&dial::plain(&error)))
+            presenting.await.map_err(|error| failed(&dial::describe_io_error(&error)))
         })
     }
 
@@ -164,16 +164,16 @@ impl Relay {
         &self,
         socket: &mut TcpStream,
         until: Instant,
-    ) -> io::Result<Option<(TcpStream, Order)>> {
+    ) -> io::Result<Option<(TcpStream, RelayRequest)>> {
         let (ticket, _) = read_preface(socket).await?;
         let issued = self.tickets.lock().remove(&ticket);
         let issued = issued.filter(|(valid_until, _)| *valid_until > Instant::now());
-        let (_, order) = issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
+        let (_, relay_request) = issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
         let mut onward = None;
-        if order.target != self.own.node_id {
-            let left = order.relays_left.min(RELAYS_MAX).checked_sub(1);
+        if relay_request.target != self.local.node_id {
+            let left = relay_request.relays_left.min(RELAYS_MAX).checked_sub(1);
             let relays_left = left.ok_or_else(|| io::Error::other("the route is too long"))?;
-            onward = Some((self.connect(Order { relays_left, ..order }, until).await?, order));
+            onward = Some((self.connect(RelayRequest { relays_left, ..relay_request }, until).await?, relay_request));
         }
         socket.write_u8(0).await?;
         Ok(onward)
@@ -212,12 +212,12 @@ pub async fn read_preface(
 }
 
 /// Copies bytes both ways, until either side closes or falls silent.
-pub(crate) async fn splice(mut one: TcpStream, mut other: TcpStream) {
-    let (mut from_one, mut to_one) = one.split();
-    let (mut from_other, mut to_other) = other.split();
+pub(crate) async fn splice(mut inbound: TcpStream, mut outbound: TcpStream) {
+    let (mut from_inbound, mut to_inbound) = inbound.split();
+    let (mut from_outbound, mut to_outbound) = outbound.split();
     let ended = tokio::select! {
-        ended = copy(&mut from_one, &mut to_other) => ended,
-        ended = copy(&mut from_other, &mut to_one) => ended,
+        ended = copy(&mut from_inbound, &mut to_outbound) => ended,
+        ended = copy(&mut from_outbound, &mut to_inbound) => ended,
     };
     purlin_base::debug!(?ended, "a relayed connection ended");
 }

@@ -14,7 +14,7 @@ use tokio::net::{TcpSocket, TcpStream};
 const CLASSES: [Class; 3] = [Class::Raft, Class::Control, Class::Bulk];
 
 async fn let_in(server: &TestNode, class: Class) -> Socket {
-    let hello = dial::hello_of(&own(1, 9, 9, "127.0.0.1:1"), None);
+    let hello = dial::member_hello(&own(1, 9, 9, "127.0.0.1:1"), None);
     dial::dial(&server.address, class, &hello, None).await.expect("let in").0
 }
 
@@ -209,7 +209,7 @@ async fn one_address_cannot_take_all_connections() {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.2:0".parse().expect("an address")).expect("binds");
     let mut socket = socket.connect(server.address.parse().expect("one")).await.expect("connects");
-    let hello = dial::hello_of(&own(1, 9, 9, "127.0.0.1:1"), None);
+    let hello = dial::member_hello(&own(1, 9, 9, "127.0.0.1:1"), None);
     socket.write_all(&handshake::hello_bytes(Class::Raft, &hello)).await.expect("written");
     handshake::read_response(&mut socket).await.expect("answered").expect("let in");
     drop(sockets);
@@ -246,7 +246,8 @@ fn a_small_frame_that_is_kept_keeps_nothing_else() {
     let mut next = || reader.next_frame().expect("sound").expect("whole");
     let first = next();
     let second = next();
-    // What a follower keeps of it stays in memory for long, and the buffer it was read into is larger.
+    // What a follower keeps of it stays in memory for long, and the buffer it was read into is
+    // larger.
     let [kept] = <[Bytes; 1]>::try_from(first.raw).expect("one piece");
     drop(first.head);
     assert!(kept.is_unique());

@@ -270,7 +270,7 @@ async fn a_silent_peer_is_given_up_on_both_sides_and_a_quiet_one_is_not() {
     // Quiet: no calls at all, longer than silence may be. Silent: reads and writes nothing.
     let quiet = pool.raft(NodeId(1), &server.address);
     quiet.append_entries(Payload::encode(&1u64), LONG).await.expect("answered");
-    let hello = crate::connect::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
+    let hello = crate::connect::dial::member_hello(&own(1, 3, 3, "127.0.0.1:1"), None);
     let (mut silent, _) = crate::connect::dial::dial(&server.address, Class::Bulk, &hello, None)
         .await
         .expect("let in");

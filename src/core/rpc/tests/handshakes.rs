@@ -53,7 +53,7 @@ async fn say(address: &str, class: Class, hello: &Hello) -> Result<Welcome, Refu
 #[tokio::test]
 async fn the_newest_common_version_is_spoken_and_none_is_refused_by_name() {
     let server = node(1, 1).await;
-    let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
+    let hello = dial::member_hello(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
     let wider = Hello { versions: (0, 9), ..hello.clone() };
     let welcome = say(&server.address, Class::Raft, &wider).await.expect("in common");
     assert_eq!(welcome.version, handshake::VERSIONS.1);
@@ -69,9 +69,9 @@ async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
     use purlin_base::types::version::{MetadataVersion, VersionGate};
 
     let server = node(1, 1).await;
-    let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
+    let hello = dial::member_hello(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
     let older = Hello { versions: (1, 1), ..hello.clone() };
-    let probe = Hello { versions: (1, 1), ..dial::hello_of_nobody(IncarnationId::ZERO, "") };
+    let probe = Hello { versions: (1, 1), ..dial::anonymous_hello(IncarnationId::ZERO, "") };
     let serving = |version| Protocol::Serving(VersionGate::new(version));
     for (protocol, is_peer, stage) in [
         (serving(MetadataVersion::PREVIOUS), true, Stage::Serving),
@@ -93,7 +93,7 @@ async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
 #[tokio::test]
 async fn a_newer_layout_class_or_hello_gets_a_refusal_that_names_our_versions() {
     let server = node(1, 1).await;
-    let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), None);
+    let hello = dial::member_hello(&own(1, 2, 2, "127.0.0.1:1"), None);
     let bytes = handshake::hello_bytes(Class::Raft, &hello);
     // The layout, the class, and the version byte of the hello.
     for (at, what) in [(4, 2), (5, 77), (8, 9)] {
@@ -111,7 +111,7 @@ async fn a_newer_layout_class_or_hello_gets_a_refusal_that_names_our_versions() 
 #[tokio::test]
 async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or_votes() {
     let server = node(1, 1).await;
-    let nobody = dial::hello_of_nobody(IncarnationId([5; 16]), "127.0.0.1:1");
+    let nobody = dial::anonymous_hello(IncarnationId([5; 16]), "127.0.0.1:1");
     for class in [Class::Raft, Class::Bulk] {
         let refusal = say(&server.address, class, &nobody).await.expect_err("refused");
         assert_eq!(refusal.reason(), Some(Reason::NotAdmitted));
@@ -120,7 +120,7 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
     // On a control connection, too, only admission is answered.
     let (socket, _) =
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
-    let channel = crate::connect::peer::start(socket, Class::Control, Default::default(), None);
+    let channel = crate::connect::peer::start_client(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
     let response = crate::connect::peer::call_over(
         &channel,

@@ -19,9 +19,7 @@ use super::{
 };
 use bytes::Bytes;
 use purlin_base::env::{shutdown, spawn};
-use purlin_base::types::{
-    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId,
-};
+use purlin_base::types::{BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -220,6 +218,6 @@ fn fetch_request(partitions: i32) -> FetchRequest {
         bytes_max: 1024 * 1024,
         wait_ms_max: 500,
         partitions: (0..partitions).map(partition).collect(),
-        forgotten: vec![(TopicId([8; 16]), PartitionIndex(5))],
+        forgotten: vec![PartitionId::new(TopicId([8; 16]), PartitionIndex(5))],
     }
 }

@@ -1,6 +1,6 @@
 //! Connections through other nodes. A link is broken by giving the caller a wrong address.
 
-use super::super::connect::relay::{Order, preface, read_preface};
+use super::super::connect::relay::{RelayRequest, preface, read_preface};
 use super::super::{Class, Error, Hop, Payload, Pool};
 use super::{LONG, TestNode, caller, node, number};
 use purlin_base::env::rng::Seeded;
@@ -62,7 +62,7 @@ async fn a_loop_or_a_missing_route_fails_without_sending_anything() {
 async fn a_ticket_works_once_and_a_guessed_one_never() {
     let one = caller(1, 1);
     let two = node(2, 2).await;
-    let order = Order::new(NodeId(2), Class::Control);
+    let order = RelayRequest::new(NodeId(2), Class::Control);
     let ticket = one.direct(NodeId(2), &two.address).ticket(order, LONG).await.unwrap();
     for (ticket, is_valid) in [([0; 16], false), (ticket, true), (ticket, false)] {
         let mut socket = TcpStream::connect(&two.address).await.unwrap();

@@ -9,12 +9,12 @@
 mod streams;
 
 use super::Payload;
-use super::connect::dial::{dial_by, hello_of};
-use super::connect::peer::{Origin, claim};
-use super::connect::relay::Order;
+use super::connect::dial::{dial_by, member_hello};
+use super::connect::peer::{DialContext, claim};
+use super::connect::relay::RelayRequest;
 use super::handshake::{Class, Hello};
 use super::tls::Socket;
-use super::transport::End;
+use super::transport::CloseSignal;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use streams::Tunnel;
 use tokio::runtime::Handle;
 
-/// What a delegated connection carries.
+/// The protocol of a delegated connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carries {
     Kafka = 1,
@@ -40,7 +40,7 @@ pub enum Carries {
 /// Serves delegated connections.
 pub trait Delegate: Send + Sync {
     /// Dropping `pipe` refuses the connection.
-    fn accept(self: Arc<Self>, carries: Carries, caller: Session, pipe: Pipe);
+    fn accept(self: Arc<Self>, protocol: Carries, caller: Session, pipe: Pipe);
 }
 
 /// An attempt to open a tunnel, which all waiting callers share.
@@ -49,7 +49,7 @@ type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
 #[derive(Debug, Default)]
 pub(super) struct Tunnels {
     pub(super) delegate: OnceLock<Weak<dyn Delegate>>,
-    outgoing: Mutex<BTreeMap<NodeId, (End, Dialling)>>,
+    outgoing: Mutex<BTreeMap<NodeId, (CloseSignal, Dialling)>>,
 }
 
 /// On the wire, a tunnel is a probe by a member. Real probes are anonymous.
@@ -61,9 +61,9 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
 type Opening = (u8, String, IpAddr, String);
 
 /// The groups follow the opening only if the caller has any.
-fn encode(carries: Carries, caller: &Session) -> Bytes {
+fn encode(protocol: Carries, caller: &Session) -> Bytes {
     let Session { principal, address, listener, groups } = caller;
-    let opening = (carries as u8, principal.name(), address, &**listener);
+    let opening = (protocol as u8, principal.name(), address, &**listener);
     let payload = match groups.is_none() {
         true => Payload::encode(&opening),
         false => Payload::encode(&(opening, groups)),
@@ -74,67 +74,67 @@ fn encode(carries: Carries, caller: &Session) -> Bytes {
 fn decode(opening: Bytes) -> Option<(Carries, Session)> {
     let payload = Payload::from_parts(opening, Vec::new());
     let plain = payload.decode::<Opening>().map(|opening| (opening, TokenGroups::default()));
-    let ((carries, user, address, listener), groups) = plain.or_else(|_| payload.decode()).ok()?;
-    let carries =
-        [Carries::Kafka, Carries::Http].into_iter().find(|kind| *kind as u8 == carries)?;
+    let ((protocol, user, address, listener), groups) = plain.or_else(|_| payload.decode()).ok()?;
+    let protocol =
+        [Carries::Kafka, Carries::Http].into_iter().find(|kind| *kind as u8 == protocol)?;
     Some((
-        carries,
+        protocol,
         Session { principal: Principal::user(&user), address, listener: listener.into(), groups },
     ))
 }
 
 impl Tunnels {
-    pub(super) fn accept(&self, carries: Carries, caller: Session, pipe: Pipe) {
+    pub(super) fn accept(&self, protocol: Carries, caller: Session, pipe: Pipe) {
         if let Some(delegate) = self.delegate.get().and_then(Weak::upgrade) {
-            delegate.accept(carries, caller, pipe);
+            delegate.accept(protocol, caller, pipe);
         }
     }
 
     /// Serves another node's tunnel until it ends.
-    pub(super) fn serve(&self, socket: Socket, end: End) -> BoxFuture<'_, ()> {
+    pub(super) fn serve(&self, socket: Socket, close_signal: CloseSignal) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let accept = |opening, pipe| {
-                if let Some((carries, caller)) = decode(opening) {
-                    self.accept(carries, caller, pipe);
+                if let Some((protocol, caller)) = decode(opening) {
+                    self.accept(protocol, caller, pipe);
                 }
             };
-            let (tunnel, outbox) = Tunnel::new(end);
+            let (tunnel, outbox) = Tunnel::new(close_signal);
             tunnel.run(socket, outbox, Some(&accept)).await;
         })
     }
 
     pub(super) fn close(&self, node: NodeId) {
-        if let Some((end, _)) = self.outgoing.lock().remove(&node) {
-            streams::close(&end);
+        if let Some((close_signal, _)) = self.outgoing.lock().remove(&node) {
+            streams::close(&close_signal);
         }
     }
 
     /// Opens a connection to `node`. Its tunnel works on `runtime`.
     pub(super) async fn open(
         &self,
-        (identity, live, relay): Origin<'_>,
+        (identity, connection_table, relay): DialContext<'_>,
         (node, address): (NodeId, String),
         runtime: &Handle,
-        carries: Carries,
+        protocol: Carries,
         caller: &Session,
     ) -> Result<Pipe, String> {
         let dialling = {
             let mut outgoing = self.outgoing.lock();
-            outgoing.retain(|_, (end, _)| end.reason().is_none());
+            outgoing.retain(|_, (close_signal, _)| close_signal.reason().is_none());
             let (_, dialling) = outgoing.entry(node).or_insert_with(|| {
                 let identity = Arc::clone(identity);
-                let live = Arc::clone(live);
+                let connection_table = Arc::clone(connection_table);
                 let relay = relay.cloned();
-                let end = End::default();
-                let _inside = runtime.enter();
-                let own = end.clone();
+                let close_signal = CloseSignal::default();
+                let _runtime_guard = runtime.enter();
+                let task_close_signal = close_signal.clone();
                 let task = spawn::spawn("tunnel connect", async move {
-                    let origin = (&identity, &live, relay.as_ref());
-                    dial(origin, node, &address, &own).await.inspect_err(|_| streams::close(&own))
+                    let dial_context = (&identity, &connection_table, relay.as_ref());
+                    dial(dial_context, node, &address, &task_close_signal).await.inspect_err(|_| streams::close(&task_close_signal))
                 });
                 let stopped = || Err("this node is stopping".to_owned());
                 (
-                    end,
+                    close_signal,
                     task.map(move |joined| joined.ok().flatten().unwrap_or_else(stopped))
                         .boxed()
                         .shared(),
@@ -144,30 +144,30 @@ impl Tunnels {
         };
         dialling
             .await?
-            .open(encode(carries, caller))
+            .open(encode(protocol, caller))
             .await
             .ok_or_else(|| "its tunnel closed".to_owned())
     }
 }
 
 async fn dial(
-    (identity, live, relay): Origin<'_>,
+    (identity, connection_table, relay): DialContext<'_>,
     node: NodeId,
     address: &str,
-    end: &End,
+    close_signal: &CloseSignal,
 ) -> Result<Arc<Tunnel>, String> {
-    let hello = Hello { versions: live.versions(), ..hello_of(identity, Some(node)) };
-    let trust = live.trust.as_deref();
+    let hello = Hello { versions: connection_table.versions(), ..member_hello(identity, Some(node)) };
+    let trust = connection_table.trust.as_deref();
     let relay = relay.filter(|relay| relay.via(node).is_some());
-    let detour = relay.map(|relay| (&**relay, Order::new(node, Class::Bulk)));
-    let dialled = dial_by(address, Class::Probe, &hello, trust, detour).await;
+    let relay_route = relay.map(|relay| (&**relay, RelayRequest::new(node, Class::Bulk)));
+    let dialled = dial_by(address, Class::Probe, &hello, trust, relay_route).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
     let incarnation = welcome.identity.incarnation;
-    let slot = claim(live, node, incarnation, address, Class::Bulk, end).await?;
-    let (tunnel, outbox) = Tunnel::new(end.clone());
-    let own = Arc::clone(&tunnel);
+    let slot = claim(connection_table, node, incarnation, address, Class::Bulk, close_signal).await?;
+    let (tunnel, outbox) = Tunnel::new(close_signal.clone());
+    let task_tunnel = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move {
-        own.run(socket, outbox, None).await;
+        task_tunnel.run(socket, outbox, None).await;
         drop(slot);
     });
     Ok(tunnel)

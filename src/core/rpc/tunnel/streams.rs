@@ -10,9 +10,9 @@
 //! Invariant: a stream sends at most [`WINDOW_BYTES`] ahead of its reader, so one that stalls holds
 //! up no other.
 
-use crate::live::OURS;
+use crate::live::CLOSED_LOCALLY;
 use crate::tls::Socket;
-use crate::transport::End;
+use crate::transport::CloseSignal;
 use bytes::{Buf as _, Bytes};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -37,9 +37,9 @@ const CREDIT_BYTES: usize = WINDOW_BYTES / 4;
 const STREAMS_MAX: usize = 100_000;
 const FRAMES_QUEUED_MAX: usize = 64;
 
-const BEAT: Duration = Duration::from_secs(1);
-const SILENT_BEATS_MAX: u32 = 10;
-const UNUSED_BEATS_MAX: u32 = 60;
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const SILENT_INTERVALS_MAX: u32 = 10;
+const UNUSED_INTERVALS_MAX: u32 = 60;
 
 pub(super) struct Frame {
     kind: u8,
@@ -54,8 +54,8 @@ pub(super) struct Tunnel {
     outbox: mpsc::Sender<Frame>,
     streams: Mutex<BTreeMap<u64, Stream>>,
     next_stream: AtomicU64,
-    silent_beats: AtomicU32,
-    end: End,
+    silent_intervals: AtomicU32,
+    close_signal: CloseSignal,
 }
 
 struct Stream {
@@ -70,17 +70,17 @@ struct Flow {
 }
 
 /// Ends a tunnel. That says nothing about the peer's health, so no disconnection is reported.
-pub(super) fn close(end: &End) {
-    end.set(OURS.to_owned());
+pub(super) fn close(close_signal: &CloseSignal) {
+    close_signal.set(CLOSED_LOCALLY.to_owned());
 }
 
 impl Tunnel {
-    pub(super) fn new(end: End) -> (Arc<Self>, mpsc::Receiver<Frame>) {
+    pub(super) fn new(close_signal: CloseSignal) -> (Arc<Self>, mpsc::Receiver<Frame>) {
         let (outbox, frames) = mpsc::channel(FRAMES_QUEUED_MAX);
         let next_stream = AtomicU64::new(1);
-        let silent_beats = AtomicU32::new(0);
+        let silent_intervals = AtomicU32::new(0);
         (
-            Arc::new(Self { outbox, streams: Mutex::default(), next_stream, silent_beats, end }),
+            Arc::new(Self { outbox, streams: Mutex::default(), next_stream, silent_intervals, close_signal }),
             frames,
         )
     }
@@ -105,22 +105,22 @@ impl Tunnel {
         tokio::select! {
             _ = self.read(reader, accept) => {}
             _ = write(writer, outbox) => {}
-            () = self.beat() => {}
-            () = self.end.wait() => {}
+            () = self.keep_alive() => {}
+            () = self.close_signal.wait() => {}
         }
-        close(&self.end);
+        close(&self.close_signal);
     }
 
-    async fn beat(&self) {
-        let mut unused_beats = 0;
-        while unused_beats < UNUSED_BEATS_MAX
-            && self.silent_beats.fetch_add(1, Relaxed) < SILENT_BEATS_MAX
+    async fn keep_alive(&self) {
+        let mut unused_intervals = 0;
+        while unused_intervals < UNUSED_INTERVALS_MAX
+            && self.silent_intervals.fetch_add(1, Relaxed) < SILENT_INTERVALS_MAX
         {
             let opened = self.next_stream.load(Relaxed);
-            tokio::time::sleep(BEAT).await;
+            tokio::time::sleep(PING_INTERVAL).await;
             let is_used =
                 !self.streams.lock().is_empty() || opened != self.next_stream.load(Relaxed);
-            unused_beats = if is_used { 0 } else { unused_beats + 1 };
+            unused_intervals = if is_used { 0 } else { unused_intervals + 1 };
             let _ = self.outbox.try_send(Frame { kind: PING, stream: 0, bytes: Bytes::new() });
         }
     }
@@ -139,7 +139,7 @@ impl Tunnel {
                 usize::try_from(length).ok().filter(|length| *length <= Pipe::CHUNK_BYTES_MAX)?;
             let mut bytes = vec![0; length];
             socket.read_exact(&mut bytes).await.ok()?;
-            self.silent_beats.store(0, Relaxed);
+            self.silent_intervals.store(0, Relaxed);
             match kind {
                 OPEN => {
                     self.next_stream.fetch_add(1, Relaxed);
@@ -219,7 +219,7 @@ impl Tunnel {
             biased;
             () = inward => {}
             _ = outward => {}
-            () = self.end.wait() => {}
+            () = self.close_signal.wait() => {}
         }
     }
 

@@ -11,7 +11,7 @@ async fn serving() -> (TcpStream, mpsc::Receiver<Pipe>) {
     let (far, _) = listener.accept().await.expect("a caller");
     let (pipes, accepted) = mpsc::channel(8);
     spawn::spawn("tunnel", async move {
-        let (tunnel, outbox) = Tunnel::new(End::default());
+        let (tunnel, outbox) = Tunnel::new(CloseSignal::default());
         tunnel.run(Box::new(far), outbox, Some(&|_, pipe| drop(pipes.try_send(pipe)))).await;
     });
     (near, accepted)
@@ -20,7 +20,7 @@ async fn serving() -> (TcpStream, mpsc::Receiver<Pipe>) {
 #[tokio::test]
 async fn a_stalled_stream_holds_up_no_other_and_loses_nothing() {
     let (socket, mut accepted) = serving().await;
-    let (tunnel, outbox) = Tunnel::new(End::default());
+    let (tunnel, outbox) = Tunnel::new(CloseSignal::default());
     let own = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move { own.run(Box::new(socket), outbox, None).await });
     let sent = Bytes::from(b"0123456".repeat(WINDOW_BYTES / 2));
@@ -114,7 +114,7 @@ async fn fuzz(seed: u64) {
     let dice = &mut Seeded::new(seed);
     // A small buffer splits the frames.
     let (mut near, far) = tokio::io::duplex(1 + dice.below(200) as usize);
-    let (tunnel, outbox) = Tunnel::new(End::default());
+    let (tunnel, outbox) = Tunnel::new(CloseSignal::default());
     let (pipes, mut accepted) = mpsc::channel(64);
     let accept = |opening: Bytes, pipe: Pipe| {
         assert!(crate::tunnel::decode(opening).is_none(), "seed {seed}: noise is a caller");
@@ -150,6 +150,6 @@ async fn fuzz(seed: u64) {
 async fn random_frames_arrive_whole_and_damaged_ones_leave_nothing_behind() {
     for seed in 0..FUZZ_SEEDS {
         // The clock is paused, so only a hang takes this long.
-        assert!(tokio::time::timeout(BEAT, fuzz(seed)).await.is_ok(), "seed {seed} hangs");
+        assert!(tokio::time::timeout(PING_INTERVAL, fuzz(seed)).await.is_ok(), "seed {seed} hangs");
     }
 }
